@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from typing import Literal
 
+from miniet.common.units import MIB
 from miniet.memory import remedies
 from miniet.releases import Release, Truncation
 from miniet.tools.comparison.result import OTHER, TEMPORARY
@@ -41,18 +42,17 @@ class Activity:
     """What happened to etcd in a stage, beyond what the table shows.
 
     cause: what left most of the garbage; empty for ordinary writes and watches.
-    free_bytes: the backend's free pages at the end, if they are most of the file.
+    free_bytes: the backend's free pages at the end.
     """
 
     cause: Cause = ""
+    has_restart: bool = False
     free_bytes: int = 0
 
-    @property
-    def has_restart(self) -> bool:
-        return self.cause == "restart"
 
-
-def raft_log(release: Release, rule: Truncation, has_restart: bool) -> Explanation:
+def raft_log(
+    release: Release, rule: Truncation, *, grew_in_restart: bool, was_reloaded: bool
+) -> Explanation:
     """Explain the raft log, with the flag that matters most for its length."""
     if rule.interval > rule.catchup_entries and not rule.memory_snapshot_count:
         flag = f"--snapshot-count, plus {rule.catchup_entries:,}"
@@ -60,11 +60,13 @@ def raft_log(release: Release, rule: Truncation, has_restart: bool) -> Explanati
         flag = f"--{release.catch_up_flag}"
     else:
         flag = f"--snapshot-count, plus a fixed {rule.catchup_entries:,}"
+    reloading = ", and a restart reloads it from the WAL"
+    reloading *= was_reloaded and not grew_in_restart
     bound = f"is bounded at {rule.longest:,} entries of any size ({flag})"
     return (
-        _reload(rule) if has_restart else f"it keeps whole requests, and {bound}",
-        f"{remedies.RAFT_LOG}; only further writes push out its oldest entries, and "
-        "smaller requests keep it smaller.",
+        _reload(rule) if grew_in_restart else f"it keeps whole requests, and {bound}",
+        f"{remedies.RAFT_LOG}{reloading}; only further writes push out its oldest "
+        "entries, and smaller requests keep it smaller.",
     )
 
 
@@ -98,12 +100,18 @@ def garbage(release: Release, rule: Truncation, cause: Cause) -> Explanation:
     )
 
 
-def mapped_backend(free_bytes: int) -> Explanation:
-    """Explain the resident pages of the backend's file."""
+def mapped_backend(mapped_bytes: int, file_bytes: int, free_bytes: int) -> Explanation:
+    """Explain the resident pages of the backend's file, given its sizes in bytes."""
+    if mapped_bytes > 2 * file_bytes + MIB:
+        remedy = "Most of it is empty space: etcd extends the file in steps of 16 MiB."
+    elif 2 * free_bytes > file_bytes + MIB:
+        remedy = remedies.free_pages(free_bytes)
+    else:
+        remedy = remedies.HISTORY
     return (
         "a read makes its pages resident, and a restart the whole file, as page cache "
         "that the kernel can reclaim (--quota-backend-bytes bounds the file)",
-        remedies.free_pages(free_bytes) if free_bytes else remedies.HISTORY,
+        remedy,
     )
 
 

@@ -22,7 +22,7 @@ from miniet.errors import MinietError
 from miniet.memory.process import ProcessMemory, read_process, reset_peak
 from miniet.memory.structures import ON_HEAP, NodeSizes, Sizes, go_heap_sizes
 from miniet.node import ToyNode
-from miniet.pb.rpc_pb2 import DefragmentResponse
+from miniet.pb.rpc_pb2 import DefragmentResponse, StatusResponse
 from miniet.tools.comparison.etcd_calls import EtcdCalls
 from miniet.tools.comparison.explanations import Activity, Cause
 from miniet.tools.comparison.mirrored_calls import MirroredCalls
@@ -54,14 +54,16 @@ class NodeMeter:
 
     def begin(self) -> None:
         self._requests_before = self._request_counts()
+        self._ranges_before = self._node.store.range_total
+        self._read_before = self._node.backend.batch_tx.read_bytes
         tracemalloc.reset_peak()
         self._start_bytes, _ = tracemalloc.get_traced_memory()
 
-    def end(self) -> NodeReading:
+    def end(self) -> tuple[NodeReading, Activity]:
         end_bytes, peak_bytes = tracemalloc.get_traced_memory()
         measured = self._node.memory()
         heap = {name: max(0, measured[name] - self._empty[name]) for name in ON_HEAP}
-        return NodeReading(
+        reading = NodeReading(
             heap_bytes=sum(heap.values()),
             estimate_bytes=sum(measured.etcd.values()),
             traced_peak_bytes=max(0, peak_bytes - self._start_bytes),
@@ -70,6 +72,11 @@ class NodeMeter:
             sizes=NodeSizes(measured | heap, measured.etcd),
             temporary_bytes=max(0, peak_bytes - max(self._start_bytes, end_bytes)),
         )
+        # The peak may also be a raft log that was truncated, or the function's objects.
+        has_ranges = self._node.store.range_total > self._ranges_before
+        read_bytes = self._node.backend.batch_tx.read_bytes - self._read_before
+        is_from_ranges = has_ranges and 10 * read_bytes >= reading.temporary_bytes
+        return reading, Activity("ranges" if is_from_ranges else "")
 
     def has_new_requests(self) -> bool:
         """Return whether the node has served a request since `begin`."""
@@ -97,24 +104,23 @@ class EtcdMeter:
     """Measures the first etcd from outside, and the live heap on the second.
 
     empty: the sizes before the experiment.
-    activities: one for each stage so far.
     """
 
     def __init__(self, calls: MirroredCalls) -> None:
         self._calls, self._first = calls, calls.member
         self._empty_heap: _LiveHeap | None = None
-        calls.before_restart = self._before_restart
+        calls.before_restart = self._read_peak  # the restart ends this process
+        calls.after_restart = self._after_restart
         calls.on_response = self._on_response
-        self.activities: list[Activity] = []
         self.begin()
-        self.empty = self.end().sizes
-        self.activities.clear()
+        self.empty = self.end()[0].sizes
 
     def begin(self) -> None:
         self._requests_before = self._calls.request_count
         self._most_deleted_count, self._has_defragmented = 0, False
         self._second_allocated_before = self._calls.mirror.run(_allocated_bytes) or 0
-        self._allocated_before: int | None = _allocated_bytes(self._calls)
+        self._allocated_before = _allocated_bytes(self._calls)
+        self._startup_bytes = 0  # allocated by a restart in this stage
         self._has_peak = reset_peak(self._first.pid)
         process = self._process()
         self._start_bytes = process.resident_bytes if process else None
@@ -125,27 +131,25 @@ class EtcdMeter:
         self._most_deleted_count = max(self._most_deleted_count, deleted_count)
         self._has_defragmented |= isinstance(response, DefragmentResponse)
 
-    def _before_restart(self) -> None:
-        """Record the peak RSS of the process before a restart ends it."""
-        self._read_peak()
-        self._allocated_before = None
+    def _after_restart(self) -> None:
+        self._allocated_before = self._second_allocated_before = 0
+        self._most_deleted_count, self._has_defragmented = 0, False
+        self._startup_bytes = _allocated_bytes(self._calls)
 
     def has_new_requests(self) -> bool:
         """Return whether the experiment has sent a request since `begin`."""
         return self._calls.request_count > self._requests_before
 
-    def end(self) -> EtcdReading:
+    def end(self) -> tuple[EtcdReading, Activity]:
+        self._calls.mirror.wait()
         pause(_COMMIT_WAIT_S)
         self._calls.revision()  # a read waits for a running commit
-        process, before = self._read_peak(), self._allocated_before
-        allocated_bytes = before and _allocated_bytes(self._calls) - before
+        process = self._read_peak()
+        allocated_bytes = _allocated_bytes(self._calls) - self._allocated_before
         peak_bytes = self._peak_bytes if self._has_peak else None
         mapped_bytes = process.mapped_bytes if process else None
         status = self._calls.status()
-        file_bytes, free_bytes = status.dbSize, status.dbSize - status.dbSizeInUse
-        is_mostly_free = 2 * free_bytes > max(file_bytes, MIB)
-        cause = self._cause(allocated_bytes, file_bytes)
-        self.activities.append(Activity(cause, free_bytes * is_mostly_free))
+        file_bytes, activity = status.dbSize, self._activity(status, allocated_bytes)
         sizes: dict[str, int | None] = {}
         heap_bytes = None
         self._calls.mirror.check()
@@ -164,16 +168,17 @@ class EtcdMeter:
             "backend": file_bytes,
             "WAL": _directory_bytes(self._first.data_dir / "member/wal"),
         }
-        return EtcdReading(
+        reading = EtcdReading(
             heap_bytes=heap_bytes,
             start_rss_bytes=self._start_bytes,
             peak_rss_bytes=peak_bytes,
-            allocated_bytes=allocated_bytes,
+            allocated_bytes=None if activity.has_restart else allocated_bytes,
             file_bytes=file_bytes,
             resident_bytes=mapped_bytes,
             sizes=Sizes({k: size for k, size in sizes.items() if size is not None}),
             is_coarse=bool(heap and heap.is_coarse),
         )
+        return reading, activity
 
     def _read_peak(self) -> ProcessMemory | None:
         process = self._process()
@@ -190,42 +195,47 @@ class EtcdMeter:
         except OSError:  # there is neither /proc nor `ps`
             return None
 
-    def _cause(self, allocated_bytes: int | None, file_bytes: int) -> Cause:
-        """Return the kind of request that made at least a third of the allocations."""
-        if allocated_bytes is None:
-            return "restart"
+    def _activity(self, status: StatusResponse, allocated_bytes: int) -> Activity:
+        """Find the kind of request that made at least a third of the allocations."""
         on_second = self._calls.mirror.run(_allocated_bytes) or 0
+        copied_bytes = status.dbSize * self._has_defragmented
         shares: dict[Cause, int] = {
             "": max(allocated_bytes // 3, 4 * MIB),
+            "restart": self._startup_bytes,
             # The second etcd allocates for everything but the ranges.
             "ranges": allocated_bytes - (on_second - self._second_allocated_before),
             "delete": _DELETE_BYTES_PER_KEY * self._most_deleted_count,
-            "defragment": _DEFRAGMENTATION_FACTOR * file_bytes * self._has_defragmented,
+            "defragment": _DEFRAGMENTATION_FACTOR * copied_bytes,
         }
-        return max(shares, key=shares.__getitem__)
+        return Activity(
+            cause=max(shares, key=shares.__getitem__),
+            has_restart=self._startup_bytes > 0,
+            free_bytes=status.dbSize - status.dbSizeInUse,
+        )
 
     def _live_heap(self, second: EtcdCalls) -> _LiveHeap:
         second.revision()  # a read waits for a running commit
         for _ in range(3):  # the second collection empties gRPC's buffer pools
             text = _page(second.member, "/debug/pprof/heap?gc=1&debug=1")
-        return _split(text, self._calls.mirror.longest_key_bytes)
+        return _split(text, self._calls.mirror.long_key_bytes)
 
 
-def _split(text: str, longest_key_bytes: int) -> _LiveHeap:
+def _split(text: str, long_key_bytes: int) -> _LiveHeap:
     """Attribute a heap profile to the structures."""
     # Keys and values are decoded by the same function, and differ only in their size.
     profile, rate = parse_text(text, by_size=True), sampling_rate(text)
     if profile is None or not rate:
         raise MinietError("its heap profile is off")
-    sampled: Counter[str] = Counter()
+    by_owner: Counter[Owner] = Counter()
     for stack in profile.stacks:
         if stack.in_use_bytes:
-            owner = owner_of(stack)
-            # `owner_of` takes long keys for values. Go rounds sizes up by at most 25%.
-            keys_bytes = 1.25 * longest_key_bytes * stack.in_use_count
-            if owner is Owner.APPLIED_VALUES and stack.in_use_bytes <= keys_bytes:
-                owner = Owner.INDEX
-            sampled[owner.component] += stack.in_use_bytes
+            by_owner[owner_of(stack)] += stack.in_use_bytes
+    # `owner_of` takes long keys for values. Go rounds sizes up by about an eighth.
+    key_bytes = min(by_owner[Owner.APPLIED_VALUES], long_key_bytes * 9 // 8)
+    by_owner.update({Owner.APPLIED_VALUES: -key_bytes, Owner.INDEX: key_bytes})
+    sampled: Counter[str] = Counter()
+    for owner, size_bytes in by_owner.items():
+        sampled[owner.component] += size_bytes
     # The total is exact, so scale the samples to it. That removes most of the sampling
     # error of the largest structure.
     total_bytes = profile.memstats["HeapAlloc"]

@@ -7,14 +7,16 @@ something in a structure, but no ranges.
 """
 
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from threading import Semaphore
 from typing import Any, TypeVar
 
 from google.protobuf.empty_pb2 import Empty
 from google.protobuf.message import Message
 
 from miniet.client import ClientError
-from miniet.errors import MinietError
+from miniet.client.calls import REQUEST_NAMES
 from miniet.memory.process import connection_count
 from miniet.pb import rpc_pb2 as pb
 from miniet.tools.comparison.etcd_calls import EtcdCalls
@@ -25,6 +27,9 @@ _READS = {"Range", "LeaseTimeToLive", "LeaseLeases", "Status", "Hash", "HashKV"}
 _TIMED_CODES = {"OK", "NOT_FOUND", "OUT_OF_RANGE"}
 """The two etcds may return different codes from this set, because each has its own
 timers for lease expiry and automatic compaction. The slower one soon catches up."""
+_BACKLOG_MAX = 8
+"""Writes by which the second etcd may lag. With more, its leases would lag too."""
+_LONG_KEY_BYTES = 513  # `owner_of` takes a key of this length for a value
 _OWN_ENTRIES_MAX = 10
 """Raft entries without a revision, such as for automatic compactions, by which the
 first etcd may be ahead."""
@@ -33,8 +38,10 @@ first etcd may be ahead."""
 class Mirror:
     """Keeps the second etcd in the state of the first, or records why it cannot.
 
+    A thread sends the writes in order, so that they hardly slow down the experiment.
+
     failure: why the second etcd no longer matches the first; empty while it does.
-    longest_key_bytes: the length of the longest key that was put.
+    long_key_bytes: the total length of the distinct long keys that were put.
 
     Args:
         quota_bytes: the backend quota of the first etcd. The second must have none.
@@ -43,56 +50,94 @@ class Mirror:
     def __init__(self, first: EtcdCalls, second: EtcdCalls, quota_bytes: int) -> None:
         self._first, self._second = first, second
         self._quota_bytes = quota_bytes
+        self._sender = ThreadPoolExecutor(1, "miniet-mirror")
+        self._backlog = Semaphore(_BACKLOG_MAX)
+        self._in_flight: list[None] = []  # a counter that threads can update
         self._extra_entries_max = 0  # raft entries that only the first may have
-        self._in_flight: list[int] = []  # a list, because threads update it
+        self._long_key_hashes: set[int] = set()
+        self.long_key_bytes = 0
         self.failure = ""
-        self.longest_key_bytes = 0
+
+    def close(self) -> None:
+        """Stop the second etcd and the thread."""
+        self._give_up("was stopped")
+        self._sender.shutdown()
+
+    def wait(self) -> None:
+        """Wait until the second etcd has applied all writes so far."""
+        if not self.failure:
+            self._sender.submit(int).result()
 
     def run(self, action: Callable[[EtcdCalls], Result]) -> Result | None:
-        """Run an action on the second etcd; return None if that etcd has failed."""
+        """Wait, and then run an action on the second etcd; None if it has failed."""
+        self.wait()
+        return self._try(action)
+
+    def _try(self, action: Callable[[EtcdCalls], Result]) -> Result | None:
         if self.failure:
             return None
         try:
             return action(self._second)
-        except (MinietError, OSError) as error:
+        except Exception as error:  # nothing on the second may end the experiment
             member = self._second.member
             self._give_up(f"failed ({error if member.is_running else member.state})")
             return None
 
     @contextmanager
-    def sending(self, request_count: int) -> Iterator[None]:
-        """Wrap calls to the first etcd and their `repeat`, during which it is ahead."""
-        self._in_flight.append(request_count)
+    def sending(self) -> Iterator[None]:
+        """Wrap a call to the first etcd and its `repeat`, while the first is ahead."""
+        self._in_flight.append(None)
         try:
             yield
         finally:
-            self._in_flight.remove(request_count)
+            self._in_flight.pop()
 
     def repeat(self, method: str, request: Message, outcome: Any) -> None:
         """Repeat a request if it is a write, given the first's response or error."""
         name = method.rpartition("/")[2]
-        if self.failure or name in _READS or (name == "Txn" and _only_reads(request)):
+        if self.failure or name in _READS:
             return
-        if name in ("Put", "Txn"):
-            self.longest_key_bytes = max(self.longest_key_bytes, _longest_key(request))
-        expected = outcome.code if isinstance(outcome, ClientError) else "OK"
-        if expected != "OK" and "database space exceeded" in str(outcome):
+        type_name = REQUEST_NAMES.get(method.removeprefix("/etcdserverpb."))
+        if type_name is None:  # such as a lock, which could block the thread
+            self._give_up(f"cannot repeat {name}")
+            return
+        # Copy the request: the experiment may change it, or use another client's class.
+        request = getattr(pb, type_name).FromString(request.SerializeToString())
+        if name == "Txn" and _only_reads(request):
+            return
+        if isinstance(outcome, ClientError) and "space exceeded" in str(outcome):
             self._extra_entries_max += 2  # an alarm, and perhaps the request
             if self._first.status().dbSize + request.ByteSize() >= self._quota_bytes:
                 return  # etcd rejected it before proposing it
-            expected = "OK"  # the alarm rejected it, but the raft log has it
+            # The alarm rejected it later, so only the raft log has its bytes.
+            request = pb.TxnRequest(
+                compare=[_fixed_comparison(False, request.ByteSize())],
+                success=[{"request_delete_range": {"key": b"never deleted"}}],
+            )
+            method, outcome = "KV/Txn", pb.TxnResponse()
         elif name == "LeaseGrant":
             self._extra_entries_max += 1  # the first may revoke it sooner
-        code = self.run(lambda second: _send(second, method, request, outcome))
+        self._backlog.acquire()
+        self._sender.submit(self._repeat_now, method, request, outcome)
+
+    def _repeat_now(self, method: str, request: Message, outcome: Any) -> None:
+        name = method.rpartition("/")[2]
+        expected = outcome.code if isinstance(outcome, ClientError) else "OK"
+        code = self._try(lambda second: _send(second, method, request, outcome))
+        self._backlog.release()
         if code and code != expected and not {code, expected} <= _TIMED_CODES:
             self._give_up(f"responded to a {name} with {code} instead of {expected}")
+        for key in _keys(request) if name in ("Put", "Txn") else ():
+            if len(key) >= _LONG_KEY_BYTES and hash(key) not in self._long_key_hashes:
+                self._long_key_hashes.add(hash(key))
+                self.long_key_bytes += len(key)
 
     def check(self) -> None:
         """Give up if the first etcd has had another client, which is not mirrored."""
         # Keep this order: a write that the first has applied is then either still in
         # flight, or included in the second's status.
         first = self._first.status()
-        ahead_max = sum(self._in_flight.copy()) + self._extra_entries_max
+        ahead_max = len(self._in_flight) + self._extra_entries_max
         second = self.run(EtcdCalls.status)
         if second is None:
             return
@@ -115,15 +160,14 @@ def _only_reads(txn: Any) -> bool:
     return all(each.HasField("request_range") for each in (*txn.success, *txn.failure))
 
 
-def _longest_key(put_or_txn: Any) -> int:
+def _keys(put_or_txn: Any) -> Iterator[bytes]:
+    """Yield the keys that a request may put."""
     if hasattr(put_or_txn, "key"):
-        return len(put_or_txn.key)
-    operations = (*put_or_txn.success, *put_or_txn.failure)
-    inner = (
-        op.request_txn if op.HasField("request_txn") else op.request_put
-        for op in operations
-    )
-    return max(map(_longest_key, inner), default=0)
+        yield put_or_txn.key
+        return
+    for each in (*put_or_txn.success, *put_or_txn.failure):
+        is_nested = each.HasField("request_txn")
+        yield from _keys(each.request_txn if is_nested else each.request_put)
 
 
 def _send(second: EtcdCalls, method: str, request: Message, outcome: Any) -> str:
@@ -157,11 +201,17 @@ def _with_same_effect(
         revision = min(request.revision, second.revision())
         return pb.CompactionRequest(revision=revision, physical=request.physical)
     if method.endswith("/Txn") and request.compare:
-        # Use one comparison with a fixed result: no key has the version -1. Its key is
-        # as long as the real comparisons, because the raft log keeps those too.
-        key = bytes(max(1, sum(each.ByteSize() for each in request.compare)))
-        result = "NOT_EQUAL" if response.succeeded else "EQUAL"
-        request = pb.TxnRequest.FromString(request.SerializeToString())
+        size_bytes = sum(each.ByteSize() for each in request.compare)
         del request.compare[:]
-        request.compare.add(key=key, target="VERSION", result=result, version=-1)
+        request.compare.append(_fixed_comparison(response.succeeded, size_bytes))
     return request
+
+
+def _fixed_comparison(result: bool, size_bytes: int) -> pb.Compare:
+    """Return a comparison that always has this result, and takes about these bytes."""
+    return pb.Compare(
+        key=bytes(max(1, size_bytes - 50)),  # leave room for the other fields
+        target="VERSION",
+        result="NOT_EQUAL" if result else "EQUAL",
+        version=-1,  # no key has this version
+    )

@@ -1,8 +1,10 @@
 """`MirroredCalls`: the client that an experiment receives when it runs on etcd."""
 
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
-from itertools import islice, tee
+from itertools import islice
 
 from google.protobuf.message import Message
 
@@ -20,14 +22,15 @@ class MirroredCalls(EtcdCalls):
     """Calls the first etcd, and passes writes, watchers and restarts to a `Mirror`.
 
     on_response: called with the response to each successful `call`.
-    before_restart: called by `restart` while the old process is still running.
+    before_restart, after_restart: called by `restart` while a process is running.
     """
 
     def __init__(self, first: Member, second: EtcdCalls, quota_bytes: int) -> None:
         super().__init__(first)
         self.mirror = Mirror(self, second, quota_bytes)
         self.on_response: Callable[[Message], None] = lambda _: None
-        self.before_restart: Callable[[], None] = lambda: None
+        self.before_restart: Callable[[], object] = lambda: None
+        self.after_restart: Callable[[], None] = lambda: None
         # Keep a reference to each stream: gRPC cancels a stream that is
         # garbage-collected.
         self._streams: list[WatchStream] = []
@@ -43,7 +46,7 @@ class MirroredCalls(EtcdCalls):
     ) -> Response:
         """Call the first etcd, and repeat a write on the second."""
         self.request_count += 1
-        with self.mirror.sending(1):
+        with self.mirror.sending():
             try:
                 response = super().call(
                     method, request, response_type, timeout_s=timeout_s
@@ -62,12 +65,16 @@ class MirroredCalls(EtcdCalls):
         response_type: type[Response],
         in_flight: int = CALLS_IN_FLIGHT,
     ) -> Iterator[Response]:
-        sent, to_repeat = tee(requests)
-        with self.mirror.sending(in_flight):
-            for response in super()._pipeline(method, sent, response_type, in_flight):
-                self.request_count += 1
-                self.mirror.repeat(method, next(to_repeat), response)
-                yield response
+        """Send the requests of a bulk method through `call`, so each is mirrored."""
+        with ThreadPoolExecutor(in_flight) as threads:
+            waiting: deque[Future[Response]] = deque()
+            for request in requests:
+                if len(waiting) >= in_flight:
+                    yield waiting.popleft().result()
+                waiting.append(
+                    threads.submit(self.call, method, request, response_type)
+                )
+            yield from (each.result() for each in waiting)
 
     def restart(self) -> None:
         """Stop etcd, and start it again with its data. All watchers end."""
@@ -79,6 +86,7 @@ class MirroredCalls(EtcdCalls):
         self.mirror.run(lambda second: second.member.spawn())
         self.member.start()
         self.mirror.run(lambda second: second.member.wait_serving())
+        self.after_restart()
 
     def expire_until(self, now_s: float) -> None:
         super().expire_until(now_s)
@@ -98,6 +106,7 @@ class _MirroredEvents(PendingEvents):
         self, client: MirroredCalls, creates: list[pb.WatchCreateRequest]
     ) -> None:
         super().__init__(client, creates)
+        self._mirror = client.mirror
         self._twin = client.mirror.run(lambda second: PendingEvents(second, creates))
         if self._twin:
             with suppress(ClientError):  # the first stream gets the same error
@@ -105,12 +114,15 @@ class _MirroredEvents(PendingEvents):
 
     def receive(self) -> pb.WatchResponse:
         response = super().receive()
-        if self._twin:
-            # The second etcd may batch the events differently, so count them.
-            with suppress(ClientError):  # such as a compaction that has overtaken it
-                for _ in islice(self._twin, len(response.events)):
-                    pass
+        if response.events:
+            self._mirror.run(lambda _: self._skip_on_twin(len(response.events)))
         return response
+
+    def _skip_on_twin(self, event_count: int) -> None:
+        # The second etcd may batch the events differently, so count them.
+        with suppress(ClientError):  # such as a compaction that has overtaken it
+            for _ in islice(self._twin or (), event_count):
+                pass
 
     def cancel(self) -> None:
         super().cancel()

@@ -22,6 +22,11 @@ _RarelyNone = Any
 test for it."""
 
 
+def _unpickle(self: Any, values: Sequence[Any]) -> None:
+    """Set the fields from a pickle, which lacks the last ones if it is from 0.16.0."""
+    self.__init__(*values)
+
+
 @dataclass(frozen=True, slots=True)
 class NodeReading:
     """The toy node at the end of a stage.
@@ -41,7 +46,9 @@ class NodeReading:
     file_bytes: int
     resident_bytes: int | None
     sizes: NodeSizes = field(default_factory=NodeSizes, hash=False, repr=False)
-    temporary_bytes: int = 0
+    temporary_bytes: int | _RarelyNone = None
+
+    __setstate__ = _unpickle
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +77,8 @@ class EtcdReading:
     sizes: Sizes = field(default_factory=Sizes, hash=False, repr=False)
     is_coarse: bool = False
 
+    __setstate__ = _unpickle
+
     @property
     def noise_bytes(self) -> int:
         """The sampling error to expect in the size of a small structure."""
@@ -97,6 +106,8 @@ class MemoryComparison:
     version: str
     stages: tuple[Stage, ...]
     summary: str = ""
+
+    __setstate__ = _unpickle
 
     def __repr__(self) -> str:
         on_etcd = [stage.etcd for stage in self.stages if stage.etcd]
@@ -132,7 +143,7 @@ def _is_shown(
 
 
 def _etcd_rows(readings: Sequence[EtcdReading], shown: list[str]) -> Iterator[Row]:
-    columns = [_adding_up(each.sizes, shown) for each in readings]
+    columns = [_adding_up(each, shown) for each in readings]
     memory = _by_name(columns, [*shown, OTHER, GARBAGE, MAPPED, "RSS", PEAK])
     memory = {_TOTAL if k == "RSS" else k: row for k, row in memory.items()}
     if any(each.is_coarse for each in readings):
@@ -143,9 +154,9 @@ def _etcd_rows(readings: Sequence[EtcdReading], shown: list[str]) -> Iterator[Ro
     yield from _section("Disk", _by_name(columns, ["backend", "WAL"]))
 
 
-def _adding_up(sizes: Sizes, shown: list[str]) -> dict[str, int]:
+def _adding_up(reading: EtcdReading, shown: list[str]) -> dict[str, int]:
     """Return the sizes, adjusted so that the printed rows add up to the printed RSS."""
-    column = dict(sizes)
+    column = dict(reading.sizes) or {"backend": reading.file_bytes}
     if OTHER in column:
         column[OTHER] += sum(column.pop(name) for name in ON_HEAP if name not in shown)
     column = {name: round(10 * size / MIB) * MIB // 10 for name, size in column.items()}

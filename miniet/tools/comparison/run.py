@@ -46,7 +46,7 @@ Reading = TypeVar("Reading", covariant=True)
 class _Meter(Protocol[Reading]):
     def begin(self) -> None: ...
 
-    def end(self) -> Reading: ...
+    def end(self) -> tuple[Reading, Activity]: ...
 
     def has_new_requests(self) -> bool: ...
 
@@ -57,6 +57,7 @@ class _Run(Generic[Reading]):
 
     names: list[str] = field(default_factory=list)
     readings: list[Reading] = field(default_factory=list)
+    activities: list[Activity] = field(default_factory=list)
     has_unmeasured_requests: bool = False
 
 
@@ -120,7 +121,6 @@ def compare_memory(
     on_node: _Run[NodeReading] | None = None
     on_etcd: _Run[EtcdReading] | None = None
     empty: Mapping[str, int] = {}
-    activities: list[Activity] = []
     notes = []
     with ExitStack() as stack:
         was_tracing = stack.enter_context(_restoring_tracemalloc())
@@ -133,7 +133,7 @@ def compare_memory(
             calls = _start_etcds(binary, flags, stack)
             meter = EtcdMeter(calls)
             on_etcd = _run(experiment, calls, meter, f"etcd {release.name}")
-            empty, activities = meter.empty, meter.activities
+            empty = meter.empty
             if on_etcd.readings[-1].heap_bytes is None:
                 notes.append(
                     "The rows with ? are unknown: they are measured on a second etcd, "
@@ -141,11 +141,10 @@ def compare_memory(
                 )
 
     stages = _paired(on_node, on_etcd)
+    activities = (on_etcd or on_node or _Run()).activities
     if any(run and run.has_unmeasured_requests for run in (on_node, on_etcd)):
         notes.append("Requests after the last yield were not measured; add a yield.")
-    summary = Summary(
-        release, rule, stages, empty, activities or [Activity()] * len(stages)
-    )
+    summary = Summary(release, rule, stages, empty, activities)
     return MemoryComparison(release.name, stages, summary.text(notes))
 
 
@@ -188,7 +187,9 @@ def _start_etcds(binary: str, flags: list[str], stack: ExitStack) -> MirroredCal
     quotas = (each.partition("=")[2] for each in flags if each.startswith(quota_flag))
     quota_bytes = go_integer([*quotas][-1]) or _DEFAULT_QUOTA_BYTES
     to_second = stack.enter_context(EtcdCalls(second))
-    return stack.enter_context(MirroredCalls(first, to_second, quota_bytes))
+    calls = stack.enter_context(MirroredCalls(first, to_second, quota_bytes))
+    stack.callback(calls.mirror.close)
+    return calls
 
 
 def _run_on_node(
@@ -213,7 +214,9 @@ def _run(
             meter.begin()
             for number, given in enumerate(names, 1):
                 name = f"stage {number}" if given is None else str(given)
-                run.readings.append(meter.end())
+                reading, activity = meter.end()
+                run.readings.append(reading)
+                run.activities.append(activity)
                 run.names.append(name)
                 _show_progress(f"{side}: measured {name}")
                 meter.begin()

@@ -7,7 +7,7 @@ from miniet.common.units import MIB
 from miniet.memory.structures import ON_HEAP
 from miniet.releases import Release, Truncation
 from miniet.tools.comparison import explanations
-from miniet.tools.comparison.explanations import Activity
+from miniet.tools.comparison.explanations import Activity, Cause
 from miniet.tools.comparison.result import GARBAGE, MAPPED, OTHER, TEMPORARY, Stage
 
 _SENTENCES_MAX = 4
@@ -53,23 +53,24 @@ class Summary:
         sentences = self._explain(top, "grew most")
         least_bytes = max(MIB, self._growth(top) / 10)
         others = [n for n in _SUBJECTS if n != top and self._growth(n) >= least_bytes]
-        if top != "raft log" and self._activity("raft log").has_restart:
-            others = ["raft log"] if self._growth("raft log") >= MIB else others
+        if top != "raft log" and self._log_at_restarts()[0]:
+            others = ["raft log"]
         if not others:
             return sentences
         more = self._explain(max(others, key=self._relevance), "grew")
-        if top == GARBAGE and not self._activity(GARBAGE).cause:
+        if top == GARBAGE and not self._garbage_cause():
             return [*more, *sentences]  # ordinary garbage only follows from the other
         return [*sentences, *more]
 
     def _row(self, name: str) -> list[int]:
         """Return a row's bytes before the experiment, and after each stage."""
         row = [self.empty.get(name, 0)]
-        for stage in self.stages:
+        for stage, activity in zip(self.stages, self.activities, strict=True):
             if stage.etcd:
                 row.append(stage.etcd.sizes.get(name, 0))
             elif node := stage.node:
-                sizes = node.sizes | node.sizes.etcd | {TEMPORARY: node.temporary_bytes}
+                in_ranges = node.temporary_bytes * (activity.cause == "ranges")
+                sizes = node.sizes | node.sizes.etcd | {TEMPORARY: in_ranges}
                 row.append(sizes.get(name, 0))
         return row
 
@@ -85,30 +86,44 @@ class Summary:
         weight = 1.25 if name in ON_HEAP else 1
         return weight * (self._growth(name) / 2 + remaining + later)
 
-    def _activity(self, name: str) -> Activity:
-        """Return the activity that best explains a row's growth.
+    def _is_much(self, name: str, size_bytes: int) -> bool:
+        return size_bytes >= max(MIB, self._growth(name) / 4)
 
-        That is a restart or an expensive request in a stage with much of the growth.
-        """
-        row, least_bytes = self._row(name), max(MIB, self._growth(name) / 4)
-        rises = [
-            (rise, activity)
-            for before, after, activity in zip(
-                row, row[1:], self.activities, strict=False
-            )
-            if (rise := after - before) >= least_bytes and activity.cause
-        ]
-        return max(rises, key=lambda each: each[0], default=(0, Activity()))[1]
+    def _log_at_restarts(self) -> tuple[bool, bool]:
+        """Return whether a restart enlarged the raft log, and whether one kept it."""
+        row = self._row("raft log")
+        ends = [row[n : n + 2] for n, a in enumerate(self.activities) if a.has_restart]
+        return (
+            any(self._is_much("raft log", after - before) for before, after in ends),
+            any(self._is_much("raft log", after) for _, after in ends),
+        )
+
+    def _garbage_cause(self) -> Cause:
+        """Return the request behind the largest rise of garbage that has one."""
+        row, found = self._row(GARBAGE), []
+        for number, activity in enumerate(self.activities):
+            # After a restart, all garbage is new.
+            rise = row[number + 1] - row[0 if activity.has_restart else number]
+            if activity.cause and self._is_much(GARBAGE, rise):
+                found.append((rise, activity.cause))
+        return max(found)[1] if found else ""
 
     def _explain(self, name: str, verb: str) -> list[str]:
+        release, rule = self.release, self.truncation
         if name == "raft log":
-            has_restart = self._activity(name).has_restart
-            parts = explanations.raft_log(self.release, self.truncation, has_restart)
+            grew, was_kept = self._log_at_restarts()
+            parts = explanations.raft_log(
+                release, rule, grew_in_restart=grew, was_reloaded=was_kept
+            )
         elif name == GARBAGE:
-            cause = self._activity(name).cause
-            parts = explanations.garbage(self.release, self.truncation, cause)
+            parts = explanations.garbage(release, rule, self._garbage_cause())
         elif name == MAPPED:
-            parts = explanations.mapped_backend(self.activities[-1].free_bytes)
+            peak = max(range(len(self.stages)), key=self._row(MAPPED)[1:].__getitem__)
+            parts = explanations.mapped_backend(
+                self._row(MAPPED)[peak + 1],
+                self._row("backend")[peak + 1],
+                self.activities[-1].free_bytes,
+            )
         else:
             parts = explanations.FIXED[name]
         (reason, remedy), row = parts, self._row(name)

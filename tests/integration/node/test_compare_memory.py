@@ -71,6 +71,21 @@ def test_without_etcd_only_the_node_runs(capsys):
     assert capsys.readouterr() == ("", "")
 
 
+@pytest.mark.parametrize("has_range", [False, True])
+def test_without_etcd_a_peak_is_attributed_to_a_range_only_if_one_ran(has_range):
+    def experiment(etcd):
+        for number in range(20):
+            etcd.put(f"/big/{number}", bytes(MIB))
+        for _ in range(100):  # truncates the raft log
+            etcd.put("small")
+        if has_range:
+            etcd.range("/big/", prefix=True)
+
+    result = miniet.compare_memory(experiment, snapshot_catchup_entries=10)
+    assert result.stages[0].node.temporary_bytes > 15 * MIB
+    assert ("range" in result.summary) == has_range
+
+
 def test_experiment_that_does_not_yield_is_measured_once():
     def one_put(etcd):
         return etcd.put("key", bytes(MIB))

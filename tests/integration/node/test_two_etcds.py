@@ -15,7 +15,7 @@ import pytest
 import miniet
 from miniet.client import ClientError, EtcdClient, watcher_of
 from miniet.common.units import KIB, MIB
-from miniet.pb.rpc_pb2 import TxnRequest
+from miniet.pb.rpc_pb2 import PutRequest, PutResponse, TxnRequest
 from miniet.tools.comparison.summary import Summary
 from tests.integration.node.test_compare_memory import binary_of
 
@@ -73,9 +73,10 @@ def test_each_structure_is_attributed_to_its_row(release):
         assert stage.node is None
 
 
-def test_values_that_a_watcher_holds_are_not_confused_with_many_small_keys():
+def test_values_that_a_watcher_holds_are_not_confused_with_keys():
     def experiment(etcd):
         etcd.put_all((b"/small/%d" % n, b"") for n in range(30_000))
+        etcd.put(bytes(200 * KIB))  # one key that is longer than the values
         etcd.watch("key")
         for _ in range(100):
             etcd.put("key", bytes(100 * KIB))
@@ -187,15 +188,39 @@ def test_writes_that_the_quota_rejects_stay_out_of_the_raft_log():
         yield "full"
         etcd.compact(etcd.revision())
         etcd.defragment()
+        etcd.watch("key")
         for _ in range(20):  # the alarm is still active, and rejects these after raft
             with pytest.raises(ClientError, match="space exceeded"):
                 etcd.put("key", bytes(MIB))
         yield "still alarmed"
 
     accepted = []
-    full, alarmed = mib(on_etcd(experiment, quota_backend_bytes=16 * MIB), "raft log")
+    result = on_etcd(experiment, quota_backend_bytes=16 * MIB)
+    full, alarmed = mib(result, "raft log")
+    assert max(mib(result, "watchers")) < 1
     assert full == pytest.approx(len(accepted), abs=1.5)
     assert alarmed == pytest.approx(full + 20, abs=1)
+
+
+def test_bulk_call_that_reaches_the_quota_is_mirrored():
+    def experiment(etcd):
+        with pytest.raises(ClientError, match="space exceeded"):
+            etcd.put_all((b"%d" % n, bytes(200 * KIB)) for n in range(2000))
+
+    (raft_log,) = mib(on_etcd(experiment, quota_backend_bytes=16 * MIB), "raft log")
+    assert raft_log > 12
+
+
+def test_writes_do_not_wait_for_the_second_etcd_and_are_copied():
+    def experiment(etcd):
+        second, request = second_of(etcd), PutRequest()
+        second.member.pause()
+        for request.key in b"a", b"b", b"c":
+            etcd.call("KV/Put", request, PutResponse)
+        second.member.resume()
+        assert second_of(etcd).range("", prefix=True).count == 3
+
+    on_etcd(experiment)
 
 
 def test_raft_log_that_a_restart_reloads_is_attributed_to_the_wal():
@@ -213,6 +238,12 @@ def test_raft_log_that_a_restart_reloads_is_attributed_to_the_wal():
     assert re.search("raft log grew.* from the WAL", summary(result))
 
 
+def restart_and_list(etcd):
+    etcd.restart()
+    for _ in range(10):
+        etcd.range("/big/", prefix=True)
+
+
 def write_more(etcd):
     for number in range(20):
         etcd.put(f"/big/{number}", bytes(MIB))
@@ -227,6 +258,7 @@ def write_more(etcd):
         (lambda etcd: etcd.delete("/small/", prefix=True), "delete"),
         (lambda etcd: etcd.defragment(), "defragment"),
         (lambda etcd: etcd.restart(), "restart"),
+        (restart_and_list, "ranges"),
         (write_more, ""),
         (lambda etcd: etcd.get("/small/1"), ""),
     ],

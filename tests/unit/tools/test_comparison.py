@@ -134,6 +134,12 @@ def test_readings_can_be_hashed_copied_and_built_without_sizes():
     assert re.search(r"backend on disk +1.0", table(plain))
 
 
+def test_reading_that_0_16_pickled_gets_the_defaults_of_the_new_fields():
+    reading = object.__new__(EtcdReading)
+    reading.__setstate__([1, 2, 3, 4, 5, 6])
+    assert reading == EtcdReading(1, 2, 3, 4, 5, 6)
+
+
 @pytest.mark.parametrize(
     ("row", "expected"),
     [
@@ -166,11 +172,13 @@ def test_summary_names_the_flag_that_bounds_the_raft_log(version, settings, boun
     assert bound in summary(etcd(log=90), version=version, **settings)
 
 
-def test_summary_names_the_wal_only_for_a_raft_log_that_grew_in_a_restart():
+def test_summary_names_the_wal_only_for_a_raft_log_that_a_restart_has_reloaded():
     before = etcd(log=5, garbage=90, mapped=200)
-    restart = Activity("restart")
+    restart = Activity("restart", has_restart=True)
     assert "from the WAL" in summary(before, etcd(log=15, mapped=200), last=restart)
-    assert "WAL" not in summary(etcd(log=60), etcd(log=60), last=restart)
+    kept = summary(etcd(log=60), etcd(log=60), last=restart)
+    assert re.search("bounded at .* a restart reloads it from the WAL", kept)
+    assert "WAL" not in summary(etcd(log=60), etcd(log=1), last=restart)
 
 
 @pytest.mark.parametrize(
@@ -197,6 +205,12 @@ def test_summary_does_not_claim_that_3_7_loads_values_for_keys_only():
 def test_ordinary_garbage_is_explained_after_the_structure_that_it_follows():
     text = summary(etcd(log=200, garbage=250, mapped=210))
     assert re.match("The raft log grew, .* Garbage and runtime grew most, ", text)
+
+
+def test_summary_does_not_advise_a_compaction_for_preallocated_pages():
+    reading = etcd(mapped=16)
+    reading.sizes["backend"] = 20_000
+    assert summary(reading).endswith("etcd extends the file in steps of 16 MiB.")
 
 
 def test_summary_prefers_a_row_that_remains_to_one_that_was_freed():
@@ -227,5 +241,6 @@ def test_summary_has_at_most_four_sentences_and_keeps_its_notes(notes):
 
 
 def test_summary_without_etcd_explains_a_range_and_says_how_to_run_an_etcd():
-    text = summary(None, on_node=node(log=10, temporary=40))
+    assert "range" not in summary(None, on_node=node(log=10, temporary=40))
+    text = summary(None, on_node=node(log=10, temporary=40), last=Activity("ranges"))
     assert re.match(r"Temporary objects grew most.*A range.*etcd=", text)
