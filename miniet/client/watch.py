@@ -101,6 +101,7 @@ class WatchStream:
             self.cancel()
 
         timer = threading.Timer(self._timeout_s, give_up)
+        timer.daemon = True  # Ctrl-C can skip its cancellation
         timer.start()
         try:
             return self.receive()

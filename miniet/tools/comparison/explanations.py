@@ -42,11 +42,13 @@ class Activity:
     """What happened to etcd in a stage, beyond what the table shows.
 
     cause: what left most of the garbage; empty for ordinary writes and watches.
+    reloaded_bytes: the most that a restart can have added to the raft log.
     free_bytes: the backend's free pages at the end.
     """
 
     cause: Cause = ""
     has_restart: bool = False
+    reloaded_bytes: int = 0
     free_bytes: int = 0
 
 
@@ -77,9 +79,9 @@ def garbage(release: Release, rule: Truncation, cause: Cause) -> Explanation:
     if cause == "ranges":
         keys_only = ", even with keys_only," * release.reads_values_for_keys
         return (
-            f"each range request loads all its values at once{keys_only} and leaves "
-            "them as garbage, and concurrent ranges add up",
-            f"No flag bounds that, so read fewer keys at once; {_REUSE}.",
+            f"each range request holds its keys and values at once{keys_only} and "
+            "leaves them as garbage, and concurrent ranges add up",
+            f"No flag bounds that, so read narrower key ranges; {_REUSE}.",
         )
     if cause == "delete":
         return (
@@ -109,8 +111,9 @@ def mapped_backend(mapped_bytes: int, file_bytes: int, free_bytes: int) -> Expla
     else:
         remedy = remedies.HISTORY
     return (
-        "a read makes its pages resident, and a restart the whole file, as page cache "
-        "that the kernel can reclaim (--quota-backend-bytes bounds the file)",
+        "it is the part of the database file that etcd has read (all of it after a "
+        "restart), as page cache that the kernel can reclaim; --quota-backend-bytes "
+        "bounds the file, and --auto-compaction-retention its old revisions",
         remedy,
     )
 

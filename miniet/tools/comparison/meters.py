@@ -22,7 +22,7 @@ from miniet.errors import MinietError
 from miniet.memory.process import ProcessMemory, read_process, reset_peak
 from miniet.memory.structures import ON_HEAP, NodeSizes, Sizes, go_heap_sizes
 from miniet.node import ToyNode
-from miniet.pb.rpc_pb2 import DefragmentResponse, StatusResponse
+from miniet.pb import rpc_pb2 as pb
 from miniet.tools.comparison.etcd_calls import EtcdCalls
 from miniet.tools.comparison.explanations import Activity, Cause
 from miniet.tools.comparison.mirrored_calls import MirroredCalls
@@ -100,6 +100,29 @@ class _LiveHeap:
     is_coarse: bool
 
 
+@dataclass(slots=True)
+class _Responses:
+    """What a stage's responses show about requests that can leave much garbage."""
+
+    has_wide_range: bool = False
+    has_defragmentation: bool = False
+    most_deleted_count: int = 0
+
+    def add(self, response: Message) -> None:
+        match response:
+            case pb.RangeResponse():
+                self.has_wide_range |= response.count > 1
+            case pb.DeleteRangeResponse():
+                self.most_deleted_count = max(self.most_deleted_count, response.deleted)
+            case pb.DefragmentResponse():
+                self.has_defragmentation = True
+            case pb.TxnResponse():
+                for each in response.responses:
+                    self.add(
+                        getattr(each, each.WhichOneof("response") or "response_put")
+                    )
+
+
 class EtcdMeter:
     """Measures the first etcd from outside, and the live heap on the second.
 
@@ -111,13 +134,14 @@ class EtcdMeter:
         self._empty_heap: _LiveHeap | None = None
         calls.before_restart = self._read_peak  # the restart ends this process
         calls.after_restart = self._after_restart
-        calls.on_response = self._on_response
+        calls.on_response = lambda response: self._seen.add(response)
+        self._empty_startup_bytes = _allocated_bytes(calls)
         self.begin()
         self.empty = self.end()[0].sizes
 
     def begin(self) -> None:
         self._requests_before = self._calls.request_count
-        self._most_deleted_count, self._has_defragmented = 0, False
+        self._seen = _Responses()
         self._second_allocated_before = self._calls.mirror.run(_allocated_bytes) or 0
         self._allocated_before = _allocated_bytes(self._calls)
         self._startup_bytes = 0  # allocated by a restart in this stage
@@ -126,14 +150,9 @@ class EtcdMeter:
         self._start_bytes = process.resident_bytes if process else None
         self._peak_bytes = self._start_bytes or 0
 
-    def _on_response(self, response: Message) -> None:
-        deleted_count = getattr(response, "deleted", 0)
-        self._most_deleted_count = max(self._most_deleted_count, deleted_count)
-        self._has_defragmented |= isinstance(response, DefragmentResponse)
-
     def _after_restart(self) -> None:
         self._allocated_before = self._second_allocated_before = 0
-        self._most_deleted_count, self._has_defragmented = 0, False
+        self._seen = _Responses()
         self._startup_bytes = _allocated_bytes(self._calls)
 
     def has_new_requests(self) -> bool:
@@ -195,21 +214,25 @@ class EtcdMeter:
         except OSError:  # there is neither /proc nor `ps`
             return None
 
-    def _activity(self, status: StatusResponse, allocated_bytes: int) -> Activity:
+    def _activity(self, status: pb.StatusResponse, allocated_bytes: int) -> Activity:
         """Find the kind of request that made at least a third of the allocations."""
         on_second = self._calls.mirror.run(_allocated_bytes) or 0
-        copied_bytes = status.dbSize * self._has_defragmented
+        # The second etcd allocates the same as the first, except for reads.
+        read_bytes = allocated_bytes - (on_second - self._second_allocated_before)
+        copied_bytes = status.dbSize * self._seen.has_defragmentation
+        # A startup allocates at least twice the size of the entries that it reloads.
+        reloaded_bytes = max(0, self._startup_bytes - self._empty_startup_bytes) // 2
         shares: dict[Cause, int] = {
             "": max(allocated_bytes // 3, 4 * MIB),
-            "restart": self._startup_bytes,
-            # The second etcd allocates for everything but the ranges.
-            "ranges": allocated_bytes - (on_second - self._second_allocated_before),
-            "delete": _DELETE_BYTES_PER_KEY * self._most_deleted_count,
+            "restart": 2 * reloaded_bytes,
+            "ranges": read_bytes * self._seen.has_wide_range,
+            "delete": _DELETE_BYTES_PER_KEY * self._seen.most_deleted_count,
             "defragment": _DEFRAGMENTATION_FACTOR * copied_bytes,
         }
         return Activity(
             cause=max(shares, key=shares.__getitem__),
             has_restart=self._startup_bytes > 0,
+            reloaded_bytes=reloaded_bytes,
             free_bytes=status.dbSize - status.dbSizeInUse,
         )
 

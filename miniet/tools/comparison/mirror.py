@@ -6,10 +6,11 @@ the heap is measured on a second one. The second gets every request that leaves
 something in a structure, but no ranges.
 """
 
+import queue
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
-from threading import Semaphore
+from contextlib import contextmanager, suppress
+from functools import partial
+from threading import Thread
 from typing import Any, TypeVar
 
 from google.protobuf.empty_pb2 import Empty
@@ -27,6 +28,7 @@ _READS = {"Range", "LeaseTimeToLive", "LeaseLeases", "Status", "Hash", "HashKV"}
 _TIMED_CODES = {"OK", "NOT_FOUND", "OUT_OF_RANGE"}
 """The two etcds may return different codes from this set, because each has its own
 timers for lease expiry and automatic compaction. The slower one soon catches up."""
+_STOP_S_MAX = 10
 _BACKLOG_MAX = 8
 """Writes by which the second etcd may lag. With more, its leases would lag too."""
 _LONG_KEY_BYTES = 513  # `owner_of` takes a key of this length for a value
@@ -38,7 +40,7 @@ first etcd may be ahead."""
 class Mirror:
     """Keeps the second etcd in the state of the first, or records why it cannot.
 
-    A thread sends the writes in order, so that they hardly slow down the experiment.
+    A thread sends the writes in order, while the experiment continues.
 
     failure: why the second etcd no longer matches the first; empty while it does.
     long_key_bytes: the total length of the distinct long keys that were put.
@@ -50,23 +52,34 @@ class Mirror:
     def __init__(self, first: EtcdCalls, second: EtcdCalls, quota_bytes: int) -> None:
         self._first, self._second = first, second
         self._quota_bytes = quota_bytes
-        self._sender = ThreadPoolExecutor(1, "miniet-mirror")
-        self._backlog = Semaphore(_BACKLOG_MAX)
+        # Ctrl-C can leave the locks of a thread pool or a semaphore held, but not those
+        # of a SimpleQueue.
+        self._jobs: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
+        self._sender = Thread(target=self._run_jobs, name="miniet-mirror", daemon=True)
         self._in_flight: list[None] = []  # a counter that threads can update
         self._extra_entries_max = 0  # raft entries that only the first may have
         self._long_key_hashes: set[int] = set()
         self.long_key_bytes = 0
         self.failure = ""
+        self._sender.start()
+
+    def _run_jobs(self) -> None:
+        while job := self._jobs.get():
+            job()
 
     def close(self) -> None:
         """Stop the second etcd and the thread."""
         self._give_up("was stopped")
-        self._sender.shutdown()
+        self._jobs.put(None)
+        self._sender.join(_STOP_S_MAX)
 
     def wait(self) -> None:
         """Wait until the second etcd has applied all writes so far."""
-        if not self.failure:
-            self._sender.submit(int).result()
+        done: queue.SimpleQueue[None] = queue.SimpleQueue()
+        self._jobs.put(partial(done.put, None))
+        while not self.failure:
+            with suppress(queue.Empty):
+                return done.get(timeout=1)
 
     def run(self, action: Callable[[EtcdCalls], Result]) -> Result | None:
         """Wait, and then run an action on the second etcd; None if it has failed."""
@@ -89,6 +102,9 @@ class Mirror:
         self._in_flight.append(None)
         try:
             yield
+        except KeyboardInterrupt:  # the experiment may catch it, and continue
+            self._extra_entries_max += 1
+            raise
         finally:
             self._in_flight.pop()
 
@@ -117,14 +133,14 @@ class Mirror:
             method, outcome = "KV/Txn", pb.TxnResponse()
         elif name == "LeaseGrant":
             self._extra_entries_max += 1  # the first may revoke it sooner
-        self._backlog.acquire()
-        self._sender.submit(self._repeat_now, method, request, outcome)
+        self._jobs.put(partial(self._repeat_now, method, request, outcome))
+        if self._jobs.qsize() > _BACKLOG_MAX:
+            self.wait()
 
     def _repeat_now(self, method: str, request: Message, outcome: Any) -> None:
         name = method.rpartition("/")[2]
         expected = outcome.code if isinstance(outcome, ClientError) else "OK"
         code = self._try(lambda second: _send(second, method, request, outcome))
-        self._backlog.release()
         if code and code != expected and not {code, expected} <= _TIMED_CODES:
             self._give_up(f"responded to a {name} with {code} instead of {expected}")
         for key in _keys(request) if name in ("Put", "Txn") else ():

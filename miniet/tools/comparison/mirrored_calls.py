@@ -21,7 +21,7 @@ from miniet.tools.comparison.mirror import Mirror
 class MirroredCalls(EtcdCalls):
     """Calls the first etcd, and passes writes, watchers and restarts to a `Mirror`.
 
-    on_response: called with the response to each successful `call`.
+    on_response: called with each response of the first etcd, except watch responses.
     before_restart, after_restart: called by `restart` while a process is running.
     """
 
@@ -55,7 +55,6 @@ class MirroredCalls(EtcdCalls):
                 self.mirror.repeat(method, request, error)
                 raise
             self.mirror.repeat(method, request, response)
-        self.on_response(response)
         return response
 
     def _pipeline(
@@ -66,7 +65,8 @@ class MirroredCalls(EtcdCalls):
         in_flight: int = CALLS_IN_FLIGHT,
     ) -> Iterator[Response]:
         """Send the requests of a bulk method through `call`, so each is mirrored."""
-        with ThreadPoolExecutor(in_flight) as threads:
+        threads = ThreadPoolExecutor(in_flight)
+        try:
             waiting: deque[Future[Response]] = deque()
             for request in requests:
                 if len(waiting) >= in_flight:
@@ -75,6 +75,13 @@ class MirroredCalls(EtcdCalls):
                     threads.submit(self.call, method, request, response_type)
                 )
             yield from (each.result() for each in waiting)
+        finally:
+            threads.shutdown(wait=False)  # after Ctrl-C, waiting could block forever
+
+    def _answer(self, method: str, take: Callable[[], Response]) -> Response:
+        response = super()._answer(method, take)
+        self.on_response(response)
+        return response
 
     def restart(self) -> None:
         """Stop etcd, and start it again with its data. All watchers end."""

@@ -181,9 +181,12 @@ def _start_etcds(binary: str, flags: list[str], stack: ExitStack) -> MirroredCal
     first = start(flags, {})
     # Go uses the last value of an option, so the user's own GODEBUG wins.
     options = [f"memprofilerate={SAMPLING_RATE}", os.environ.get("GODEBUG")]
-    environment = {"GODEBUG": ",".join(filter(None, options)), "GOGC": "25"}
+    environment = {"GODEBUG": ",".join(filter(None, options)), "GOGC": "50"}
     # The second etcd has no quota, because its file can reach one a few writes sooner.
-    second = start([*flags, "--enable-pprof", f"{quota_flag}=-1"], environment)
+    own_flags = ["--enable-pprof", f"{quota_flag}=-1"]
+    if release_of_binary(binary).minor > 4:  # only some patches of 3.4 have this flag
+        own_flags.append("--unsafe-no-fsync")
+    second = start([*flags, *own_flags], environment)
     quotas = (each.partition("=")[2] for each in flags if each.startswith(quota_flag))
     quota_bytes = go_integer([*quotas][-1]) or _DEFAULT_QUOTA_BYTES
     to_second = stack.enter_context(EtcdCalls(second))
@@ -221,7 +224,10 @@ def _run(
                 _show_progress(f"{side}: measured {name}")
                 meter.begin()
     except Exception as error:
-        error.add_note(f"in stage {len(run.names) + 1} of the experiment, on {side}")
+        note = f"in stage {len(run.names) + 1} of the experiment, on {side}"
+        if isinstance(member, MirroredCalls) and "lease not found" in str(error):
+            note += "; there, leases expire in real time, so they may need a longer TTL"
+        error.add_note(note)
         raise
     if not run.names:
         raise ValueError("the experiment did not reach any `yield`, so it has no stage")

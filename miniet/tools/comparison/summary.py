@@ -50,7 +50,7 @@ class Summary:
         top = max(_SUBJECTS, key=self._growth)
         if self._growth(top) < MIB:
             return ["Nothing grew by 1 MiB or more."]
-        sentences = self._explain(top, "grew most")
+        sentences = self._explain(top, "grew most,")
         least_bytes = max(MIB, self._growth(top) / 10)
         others = [n for n in _SUBJECTS if n != top and self._growth(n) >= least_bytes]
         if top != "raft log" and self._log_at_restarts()[0]:
@@ -91,12 +91,12 @@ class Summary:
 
     def _log_at_restarts(self) -> tuple[bool, bool]:
         """Return whether a restart enlarged the raft log, and whether one kept it."""
-        row = self._row("raft log")
-        ends = [row[n : n + 2] for n, a in enumerate(self.activities) if a.has_restart]
-        return (
-            any(self._is_much("raft log", after - before) for before, after in ends),
-            any(self._is_much("raft log", after) for _, after in ends),
-        )
+        row, grew, was_kept = self._row("raft log"), False, False
+        for number, activity in enumerate(self.activities):
+            reloaded_bytes = min(row[number + 1], activity.reloaded_bytes)
+            grew |= self._is_much("raft log", reloaded_bytes - row[number])
+            was_kept |= self._is_much("raft log", reloaded_bytes)
+        return grew, was_kept
 
     def _garbage_cause(self) -> Cause:
         """Return the request behind the largest rise of garbage that has one."""
@@ -127,10 +127,10 @@ class Summary:
         else:
             parts = explanations.FIXED[name]
         (reason, remedy), row = parts, self._row(name)
-        sizes = f"from {row[0] / MIB:,.0f} to {max(row) / MIB:,.0f} MiB"
-        return [
-            *filter(None, [f"{_SUBJECTS[name]} {verb}, {sizes}: {reason}.", remedy])
-        ]
+        sizes = f"to {max(row) / MIB:,.0f} MiB"
+        if row[0] >= MIB:
+            sizes += f" (an empty etcd has {row[0] / MIB:,.0f})"
+        return [*filter(None, [f"{_SUBJECTS[name]} {verb} {sizes}: {reason}.", remedy])]
 
     def _difference(self, names: Iterable[str]) -> list[str]:
         """Return a sentence on the one of these rows in which the node differs most."""
@@ -149,7 +149,7 @@ class Summary:
                     found.append((high - low, where))
         if not found:
             return []
-        return [f"The node differs from etcd {max(found)[1]}; trust etcd's rows."]
+        return [f"The toy node differs from etcd {max(found)[1]}; trust etcd's rows."]
 
     def _unmeasured(self) -> Iterator[str]:
         last = self.stages[-1]

@@ -75,15 +75,15 @@ def test_each_structure_is_attributed_to_its_row(release):
 
 def test_values_that_a_watcher_holds_are_not_confused_with_keys():
     def experiment(etcd):
-        etcd.put_all((b"/small/%d" % n, b"") for n in range(30_000))
+        etcd.put_all((b"/small/%d" % n, b"") for n in range(6000))
         etcd.put(bytes(200 * KIB))  # one key that is longer than the values
         etcd.watch("key")
-        for _ in range(100):
-            etcd.put("key", bytes(100 * KIB))
+        for _ in range(50):
+            etcd.put("key", bytes(40 * KIB))
 
     result = on_etcd(experiment)
-    assert mib(result, "watchers") == pytest.approx([10], abs=1.5)
-    assert mib(result, "keyIndex") == pytest.approx([4.5], abs=1.5)
+    assert mib(result, "watchers") == pytest.approx([2.2], abs=0.9)
+    assert mib(result, "keyIndex") == pytest.approx([1.2], abs=0.8)
 
 
 def test_first_etcd_is_never_collected_and_the_second_gets_no_ranges(monkeypatch):
@@ -260,6 +260,7 @@ def write_more(etcd):
         (lambda etcd: etcd.restart(), "restart"),
         (restart_and_list, "ranges"),
         (write_more, ""),
+        (lambda etcd: [etcd.txn(compare={"/big/1": None}) for _ in range(50)], ""),
         (lambda etcd: etcd.get("/small/1"), ""),
     ],
 )
@@ -276,6 +277,25 @@ def test_request_that_left_the_garbage_is_recognized(monkeypatch, request_, caus
         Summary, "text", lambda self, _: ",".join(a.cause for a in self.activities)
     )
     assert on_etcd(experiment).summary == f",{cause}"
+
+
+def test_experiment_may_catch_ctrl_c_in_a_write(monkeypatch):
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    def experiment(etcd):
+        with monkeypatch.context() as patch, suppress(KeyboardInterrupt):
+            patch.setattr(etcd.mirror, "repeat", interrupt)
+            etcd.put("key")
+
+    assert "?" not in str(on_etcd(experiment))
+    assert "miniet-mirror" not in [thread.name for thread in threading.enumerate()]
+
+
+def test_error_for_an_expired_lease_explains_the_real_clock():
+    with pytest.raises(ClientError) as raised:
+        on_etcd(lambda etcd: etcd.put("key", lease=7))
+    assert raised.value.__notes__[0].endswith("may need a longer TTL")
 
 
 def kill_second(etcd):

@@ -143,15 +143,15 @@ def test_reading_that_0_16_pickled_gets_the_defaults_of_the_new_fields():
 @pytest.mark.parametrize(
     ("row", "expected"),
     [
-        ("log", r"The raft log grew most, from 0 to 90 MiB.* Compaction does not free"),
+        ("log", r"The raft log grew most, to 90 MiB:.* Compaction does not free"),
         ("index", r"The keyIndex grew most.*--auto-compaction-retention"),
         ("leases", r"The lease heap grew most.*expires or is revoked"),
         ("watchers", r"The watchers grew most.*Reading frees the events"),
         ("mapped", r"The mapped backend grew most.*--quota-backend-bytes.*defrag"),
-        ("other", r"Other live objects grew most, from 4 to 90 MiB"),
+        ("other", r"Other live objects grew most, to 90 MiB \(an empty etcd has 4\)"),
         (
             "garbage",
-            r"Garbage .* from 25 to 90 MiB: requests leave.*reuses.*separate exp",
+            r"Garbage .* to 90 MiB .*: requests leave.*reuses.*separate exp",
         ),
     ],
 )
@@ -174,11 +174,12 @@ def test_summary_names_the_flag_that_bounds_the_raft_log(version, settings, boun
 
 def test_summary_names_the_wal_only_for_a_raft_log_that_a_restart_has_reloaded():
     before = etcd(log=5, garbage=90, mapped=200)
-    restart = Activity("restart", has_restart=True)
+    restart = Activity("restart", has_restart=True, reloaded_bytes=60 * MIB)
     assert "from the WAL" in summary(before, etcd(log=15, mapped=200), last=restart)
     kept = summary(etcd(log=60), etcd(log=60), last=restart)
     assert re.search("bounded at .* a restart reloads it from the WAL", kept)
     assert "WAL" not in summary(etcd(log=60), etcd(log=1), last=restart)
+    assert "WAL" not in summary(etcd(log=60), last=Activity(has_restart=True))
 
 
 @pytest.mark.parametrize(
@@ -199,12 +200,12 @@ def test_summary_names_the_request_only_if_its_stage_left_the_garbage(cause, rea
 
 def test_summary_does_not_claim_that_3_7_loads_values_for_keys_only():
     text = summary(etcd(garbage=200), version="3.7", last=Activity("ranges"))
-    assert "each range request loads all its values at once and" in text
+    assert "each range request holds its keys and values at once and" in text
 
 
 def test_ordinary_garbage_is_explained_after_the_structure_that_it_follows():
     text = summary(etcd(log=200, garbage=250, mapped=210))
-    assert re.match("The raft log grew, .* Garbage and runtime grew most, ", text)
+    assert re.match("The raft log grew to .* Garbage and runtime grew most, ", text)
 
 
 def test_summary_does_not_advise_a_compaction_for_preallocated_pages():
@@ -216,7 +217,7 @@ def test_summary_does_not_advise_a_compaction_for_preallocated_pages():
 def test_summary_prefers_a_row_that_remains_to_one_that_was_freed():
     stages = etcd(log=44, garbage=100, mapped=40), etcd(garbage=30, mapped=40)
     text = summary(*stages, last=Activity(free_bytes=35 * MIB))
-    assert re.match("The mapped backend grew, .* 35.0 MiB of free pages", text)
+    assert re.match("The mapped backend grew to .* 35.0 MiB of free pages", text)
 
 
 @pytest.mark.parametrize(("index", "is_named"), [(4, True), (4.9, True), (5, False)])
