@@ -57,9 +57,12 @@ class Summary:
             others = ["raft log"]
         if not others:
             return sentences
-        more = self._explain(max(others, key=self._relevance), "grew")
+        second = max(others, key=self._relevance)
+        more = self._explain(second, "grew")
         if top == GARBAGE and not self._garbage_cause():
             return [*more, *sentences]  # ordinary garbage only follows from the other
+        if self._remaining(second) > self._remaining(top) + self._growth(top) * 3 / 4:
+            return [*more, *sentences]  # a similar size that stays matters more
         return [*sentences, *more]
 
     def _row(self, name: str) -> list[int]:
@@ -78,13 +81,17 @@ class Summary:
         row = self._row(name)
         return max(row) - row[0]
 
+    def _remaining(self, name: str) -> int:
+        row = self._row(name)
+        return row[-1] - row[0]
+
     def _relevance(self, name: str) -> float:
         """Rank a row by its growth. The first stage often only loads the data."""
         row = self._row(name)
-        remaining, later = row[-1] - row[0], max(row[1:]) - row[1]
+        later = max(row[1:]) - row[1]
         # Prefer a heap structure, because a write also grows the mapped backend.
         weight = 1.25 if name in ON_HEAP else 1
-        return weight * (self._growth(name) / 2 + remaining + later)
+        return weight * (self._growth(name) / 2 + self._remaining(name) + later)
 
     def _is_much(self, name: str, size_bytes: int) -> bool:
         return size_bytes >= max(MIB, self._growth(name) / 4)

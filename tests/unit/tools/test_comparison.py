@@ -208,6 +208,18 @@ def test_ordinary_garbage_is_explained_after_the_structure_that_it_follows():
     assert re.match("The raft log grew to .* Garbage and runtime grew most, ", text)
 
 
+@pytest.mark.parametrize(
+    ("log", "mapped_at_end", "first"),
+    [(90, 1, "raft log"), (90, 100, "mapped backend"), (30, 1, "mapped backend")],
+)
+def test_summary_starts_with_what_remains_if_a_similar_peak_was_freed(
+    log, mapped_at_end, first
+):
+    text = summary(etcd(log=log, mapped=100), etcd(log=log, mapped=mapped_at_end))
+    assert text.startswith(f"The {first} grew")
+    assert "The mapped backend grew most, to 100 MiB" in text
+
+
 def test_summary_does_not_advise_a_compaction_for_preallocated_pages():
     reading = etcd(mapped=16)
     reading.sizes["backend"] = 20_000
