@@ -154,13 +154,13 @@ def leak_beside_sessions(etcd, client, left_open):
 
 @load()
 def log_beside_ranges(etcd, client, left_open):
-    """Two causes: large writes, and then two unread ranges that take more."""
+    """Two causes: large writes, and then three unread ranges that take more."""
     for n in range(20):
         yield client.put(f"/images/{n}", bytes(200_000))
     request = RangeRequest(key=b"/images/", range_end=b"/images0")
     with SlowClient(etcd.endpoint) as slow:
         reads = []
-        for _ in range(2):
+        for _ in range(3):  # two are too close to half of the estimated peak
             reads.append(slow.send_range(request))
             slow.wait_for_range()
         for read in reads:
