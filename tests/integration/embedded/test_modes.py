@@ -536,6 +536,18 @@ def memory_is_traced(etcd):
     assert trace.by_component["raft"] > 100_000
 
 
+@check("memory")
+@pytest.mark.slow
+def structures_are_measured(etcd):
+    etcd.set_tracing(True)
+    before = etcd.memory()
+    etcd.load({"a": bytes(100_000)})
+    after = etcd.memory()
+    etcd.set_tracing(False)
+    assert after["raft log"] - before["raft log"] > 90_000
+    assert after["backend"] > 100_000
+
+
 @pytest.fixture(scope="module")
 def _running(request):
     settings = {} if request.param == "etcd" else {"clock": "frozen"}

@@ -19,6 +19,7 @@ with etcd.slow(0), etcd.failing(), etcd.losing_responses(), etcd.no_space(): pas
 with etcd.holding_calls(), etcd.hold("apply"), etcd.black_hole(): pass
 with etcd.unreachable(): etcd.drop_connections(), etcd.cancel_watches()
 with etcd.memory_budget("1 GiB"), etcd.trace_memory() as trace: pass
+etcd.set_tracing(True), repr(etcd.memory())
 etcd.set_tracing(False), repr(trace), trace.save_report("trace.html")
 started.advance(1), started.reset(), started.restart()
 """
