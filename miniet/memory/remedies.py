@@ -1,4 +1,4 @@
-"""Sentences on what frees each structure, for traces and for `compare_memory`."""
+"""Advice on freeing memory, shared by the summaries of traces and `compare_memory`."""
 
 from miniet.common.units import size
 

@@ -103,8 +103,9 @@ def heap_sizes(by_file: Iterable[tracemalloc.Statistic]) -> Sizes:
 def go_heap_sizes(by_component: Mapping[str, int]) -> Sizes:
     """Return the four heap structures of etcd, given the bytes of each `GoComponent`.
 
-    The watchers include CONNECTIONS, which has the HTTP/2 stream of each watch. So the
-    caller must leave the connections themselves out of that component.
+    The HTTP/2 stream of a watch is attributed to `GoComponent.CONNECTIONS`, so this
+    function adds that whole component to the watchers. To keep client connections out
+    of the watchers, do not include their bytes in `by_component`.
     """
     sizes = Sizes({name: by_component[each] for name, each in ON_HEAP.items()})
     sizes["watchers"] += by_component[GoComponent.CONNECTIONS]

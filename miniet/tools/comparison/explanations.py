@@ -62,8 +62,9 @@ def raft_log(
         flag = f"--{release.catch_up_flag}"
     else:
         flag = f"--snapshot-count, plus a fixed {rule.catchup_entries:,}"
-    reloading = ", and a restart reloads it from the WAL"
-    reloading *= was_reloaded and not grew_in_restart
+    reloading = ""
+    if was_reloaded and not grew_in_restart:
+        reloading = ", and a restart reloads it from the WAL"
     bound = f"is bounded at {rule.longest:,} entries of any size ({flag})"
     return (
         _reload(rule) if grew_in_restart else f"it keeps whole requests, and {bound}",
@@ -77,7 +78,7 @@ def garbage(release: Release, rule: Truncation, cause: Cause) -> Explanation:
     if cause == "restart":
         return f"{_reload(rule)}, and leaves copies of them", f"{_REUSE}."
     if cause == "ranges":
-        keys_only = ", even with keys_only," * release.reads_values_for_keys
+        keys_only = ", even with keys_only," if release.reads_values_for_keys else ""
         return (
             f"each range request holds its keys and values at once{keys_only} and "
             "leaves them as garbage, and concurrent ranges add up",

@@ -253,7 +253,8 @@ def _split(text: str, long_key_bytes: int) -> _LiveHeap:
     for stack in profile.stacks:
         if stack.in_use_bytes:
             by_owner[owner_of(stack)] += stack.in_use_bytes
-    # `owner_of` takes long keys for values. Go rounds sizes up by about an eighth.
+    # `owner_of` attributes long keys to values, so move their bytes to the keyIndex.
+    # Add an eighth, because Go rounds each allocation up to a size class.
     key_bytes = min(by_owner[Owner.APPLIED_VALUES], long_key_bytes * 9 // 8)
     by_owner.update({Owner.APPLIED_VALUES: -key_bytes, Owner.INDEX: key_bytes})
     sampled: Counter[str] = Counter()

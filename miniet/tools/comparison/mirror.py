@@ -150,8 +150,9 @@ class Mirror:
 
     def check(self) -> None:
         """Give up if the first etcd has had another client, which is not mirrored."""
-        # Keep this order: a write that the first has applied is then either still in
-        # flight, or included in the second's status.
+        # Other threads may be writing. Read the first etcd's status, then the calls in
+        # flight, then the second etcd's status. In any other order, one of these writes
+        # could be missed, and mistaken for another client's.
         first = self._first.status()
         ahead_max = len(self._in_flight) + self._extra_entries_max
         second = self.run(EtcdCalls.status)

@@ -19,7 +19,9 @@ from miniet.tools.comparison.mirror import Mirror
 
 
 class MirroredCalls(EtcdCalls):
-    """Calls the first etcd, and passes writes, watchers and restarts to a `Mirror`.
+    """A client for the experiment's etcd, which also keeps a second etcd in step.
+
+    Its `mirror` repeats each write, watch and restart on the second etcd.
 
     on_response: called with each response of the first etcd, except watch responses.
     before_restart, after_restart: called by `restart` while a process is running.

@@ -155,7 +155,11 @@ def _etcd_rows(readings: Sequence[EtcdReading], shown: list[str]) -> Iterator[Ro
 
 
 def _adding_up(reading: EtcdReading, shown: list[str]) -> dict[str, int]:
-    """Return the sizes, adjusted so that the printed rows add up to the printed RSS."""
+    """Return a stage's sizes, rounded to 0.1 MiB so that they add up to the RSS.
+
+    Structures without a row are added to "other live objects", and "garbage and
+    runtime" absorbs the rounding errors.
+    """
     column = dict(reading.sizes) or {"backend": reading.file_bytes}
     if OTHER in column:
         column[OTHER] += sum(column.pop(name) for name in ON_HEAP if name not in shown)
@@ -180,7 +184,11 @@ def _by_name(
 
 
 def _section(title: str, values: _Values, coarse: Sequence[str] = ()) -> Iterator[Row]:
-    """Yield the title and the rows, except those that this platform cannot measure."""
+    """Yield a section of the table: its title, and then a row for each label.
+
+    An unknown size prints as "?". The rows for RSS, its peak and the mapped backend are
+    omitted if no stage has a value, as on a platform without /proc.
+    """
     yield title, ()
     for name, sizes in values.items():
         mark = "~" if name in coarse else ""

@@ -30,9 +30,8 @@ from miniet.tools.comparison.result import (
 )
 from miniet.tools.comparison.summary import Summary
 
-_QUOTA_BYTES = (
-    8 << 30
-)  # the node has no quota, so etcd gets the largest recommended one
+_QUOTA_BYTES = 8 << 30
+"""The node has no quota, so etcd gets the largest recommended one."""
 _DEFAULT_QUOTA_BYTES = 2 << 30  # etcd's own, for a flag of 0
 _START_INDEX = 4
 """The raft index of a new etcd. Its entries add the member, elect it, publish its URLs
@@ -166,7 +165,11 @@ def _restoring_tracemalloc() -> Iterator[bool]:
 
 
 def _start_etcds(binary: str, flags: list[str], stack: ExitStack) -> MirroredCalls:
-    """Start the etcd of the experiment, and the one whose heap is measured."""
+    """Start two etcds, and return the experiment's client.
+
+    The experiment runs on the first etcd. The second repeats its writes, so that Go's
+    heap can be measured there without changing the RSS of the first.
+    """
 
     def start(flags: list[str], environment: dict[str, str]) -> Member:
         directory = stack.enter_context(TemporaryDirectory())

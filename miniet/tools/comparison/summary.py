@@ -106,7 +106,10 @@ class Summary:
         return grew, was_kept
 
     def _garbage_cause(self) -> Cause:
-        """Return the request behind the largest rise of garbage that has one."""
+        """Return the kind of request that added the most garbage in one stage.
+
+        Stages with only ordinary writes and watches are skipped; "" if none remains.
+        """
         row, found = self._row(GARBAGE), []
         for number, activity in enumerate(self.activities):
             # After a restart, all garbage is new.

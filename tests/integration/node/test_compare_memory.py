@@ -314,6 +314,7 @@ def test_failure_on_etcd_leaves_no_process_and_no_file(binary, scratch, error):
     pids = []
     with pytest.raises(error) as caught:
         miniet.compare_memory(experiment, binary)
+    assert len(pids) == 2
     for pid in pids:
         with pytest.raises(ProcessLookupError):
             os.kill(pid, 0)
