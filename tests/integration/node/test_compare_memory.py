@@ -86,6 +86,24 @@ def test_without_etcd_a_peak_is_attributed_to_a_range_only_if_one_ran(has_range)
     assert ("range" in result.summary) == has_range
 
 
+@pytest.mark.parametrize(("count", "size"), [(100, 33_500), (200, 50_000), (20, MIB)])
+def test_estimate_and_length_of_the_raft_log_are_those_of_a_plain_node(count, size):
+    def experiment(etcd):
+        for _ in range(count):
+            etcd.put("key", bytes(size))
+        found.append((len(etcd.raft_log), etcd.memory().etcd["raft log"]))
+
+    found = []
+    miniet.compare_memory(experiment)
+    with miniet.ToyNode() as node:
+        tracemalloc.start()
+        try:
+            experiment(node)
+        finally:
+            tracemalloc.stop()
+    assert found[0] == pytest.approx(found[1], rel=0.002)
+
+
 def test_experiment_that_does_not_yield_is_measured_once():
     def one_put(etcd):
         return etcd.put("key", bytes(MIB))
