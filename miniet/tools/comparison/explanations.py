@@ -43,12 +43,13 @@ class Activity:
 
     cause: what left most of the garbage; empty for ordinary writes and watches.
     reloaded_bytes: the most that a restart can have added to the raft log.
-    free_bytes: the backend's free pages at the end.
+    raft_index, free_bytes: the last index and the backend's free pages, at the end.
     """
 
     cause: Cause = ""
     has_restart: bool = False
     reloaded_bytes: int = 0
+    raft_index: int = 0
     free_bytes: int = 0
 
 

@@ -13,7 +13,7 @@ from urllib.request import ProxyHandler, build_opener
 
 from google.protobuf.message import Message
 
-from miniet.common.units import MIB
+from miniet.common.units import KIB, MIB
 from miniet.diagnosis.evidence.profiles.components import Owner, owner_of
 from miniet.diagnosis.evidence.profiles.parser import parse_text, sampling_rate
 from miniet.embedded.cluster.member import Member
@@ -39,6 +39,7 @@ SAMPLING_RATE = 16_384
 """Bytes between two samples of the heap profile. Go's default is 512 KiB."""
 _COMMIT_WAIT_S = 0.3  # etcd commits every 100 ms
 _PAGE_TIMEOUT_S = 300
+_LARGE_VALUE_BYTES = 64 * KIB
 # Roughly what etcd allocates for each key of a range delete, and for each byte that a
 # defragmentation copies.
 _DELETE_BYTES_PER_KEY, _DEFRAGMENTATION_FACTOR = 1500, 4
@@ -104,14 +105,15 @@ class _LiveHeap:
 class _Responses:
     """What a stage's responses show about requests that can leave much garbage."""
 
-    has_wide_range: bool = False
+    has_large_range: bool = False
     has_defragmentation: bool = False
     most_deleted_count: int = 0
 
     def add(self, response: Message) -> None:
         match response:
             case pb.RangeResponse():
-                self.has_wide_range |= response.count > 1
+                if response.count > 1 or response.ByteSize() >= _LARGE_VALUE_BYTES:
+                    self.has_large_range = True
             case pb.DeleteRangeResponse():
                 self.most_deleted_count = max(self.most_deleted_count, response.deleted)
             case pb.DefragmentResponse():
@@ -141,6 +143,7 @@ class EtcdMeter:
 
     def begin(self) -> None:
         self._requests_before = self._calls.request_count
+        self._unread_before = self._calls.unread_range_count
         self._seen = _Responses()
         self._second_allocated_before = self._calls.mirror.run(_allocated_bytes) or 0
         self._allocated_before = _allocated_bytes(self._calls)
@@ -219,13 +222,14 @@ class EtcdMeter:
         on_second = self._calls.mirror.run(_allocated_bytes) or 0
         # The second etcd allocates the same as the first, except for reads.
         read_bytes = allocated_bytes - (on_second - self._second_allocated_before)
+        has_unread_range = self._calls.unread_range_count > self._unread_before
         copied_bytes = status.dbSize * self._seen.has_defragmentation
         # A startup allocates at least twice the size of the entries that it reloads.
         reloaded_bytes = max(0, self._startup_bytes - self._empty_startup_bytes) // 2
         shares: dict[Cause, int] = {
             "": max(allocated_bytes // 3, 4 * MIB),
             "restart": 2 * reloaded_bytes,
-            "ranges": read_bytes * self._seen.has_wide_range,
+            "ranges": read_bytes * (self._seen.has_large_range or has_unread_range),
             "delete": _DELETE_BYTES_PER_KEY * self._seen.most_deleted_count,
             "defragment": _DEFRAGMENTATION_FACTOR * copied_bytes,
         }
@@ -233,6 +237,7 @@ class EtcdMeter:
             cause=max(shares, key=shares.__getitem__),
             has_restart=self._startup_bytes > 0,
             reloaded_bytes=reloaded_bytes,
+            raft_index=status.raftIndex,
             free_bytes=status.dbSize - status.dbSizeInUse,
         )
 

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from itertools import islice
+from typing import Any
 
 from google.protobuf.message import Message
 
@@ -25,6 +26,7 @@ class MirroredCalls(EtcdCalls):
 
     on_response: called with each response of the first etcd, except watch responses.
     before_restart, after_restart: called by `restart` while a process is running.
+    unread_range_count: ranges whose response was not read, or that failed.
     """
 
     def __init__(self, first: Member, second: EtcdCalls, quota_bytes: int) -> None:
@@ -36,7 +38,7 @@ class MirroredCalls(EtcdCalls):
         # Keep a reference to each stream: gRPC cancels a stream that is
         # garbage-collected.
         self._streams: list[WatchStream] = []
-        self.request_count = 0
+        self.request_count = self.unread_range_count = 0
 
     def call(
         self,
@@ -47,7 +49,6 @@ class MirroredCalls(EtcdCalls):
         timeout_s: float | None = None,
     ) -> Response:
         """Call the first etcd, and repeat a write on the second."""
-        self.request_count += 1
         with self.mirror.sending():
             try:
                 response = super().call(
@@ -80,8 +81,23 @@ class MirroredCalls(EtcdCalls):
         finally:
             threads.shutdown(wait=False)  # after Ctrl-C, waiting could block forever
 
+    def send_range(self, request: pb.RangeRequest) -> Callable[[], Any]:
+        self._count("KV/Range")
+        return super().send_range(request)
+
+    def _unary(self, method: str, response_type: type[Message]) -> Any:
+        self._count(method)
+        return super()._unary(method, response_type)
+
+    def _count(self, method: str) -> None:
+        self.request_count += 1
+        if method.endswith("KV/Range"):
+            self.unread_range_count += 1
+
     def _answer(self, method: str, take: Callable[[], Response]) -> Response:
         response = super()._answer(method, take)
+        if method.endswith("KV/Range"):
+            self.unread_range_count -= 1
         self.on_response(response)
         return response
 

@@ -37,14 +37,14 @@ class Summary:
         """Return at most four sentences, which end with `notes`."""
         notes = [*notes, *self._unmeasured()]
         room = max(0, _SENTENCES_MAX - len(notes))
-        causes = self._causes()
         if in_heap := self._difference(ON_HEAP):
-            sentences = [*causes[: max(2, room - 1)], *in_heap]
+            sentences = [*self._causes(min(room, max(2, room - 1))), *in_heap]
         else:
-            sentences = [*causes, *self._difference(("backend", MAPPED))]
+            sentences = [*self._causes(room), *self._difference(("backend", MAPPED))]
         return " ".join([*sentences[:room], *notes])
 
-    def _causes(self) -> list[str]:
+    def _causes(self, room: int) -> list[str]:
+        """Return up to `room` sentences, which name the row that grew most."""
         if any(stage.etcd and GARBAGE not in stage.etcd.sizes for stage in self.stages):
             return []  # an unknown row may have grown most
         top = max(_SUBJECTS, key=self._growth)
@@ -59,11 +59,16 @@ class Summary:
             return sentences
         second = max(others, key=self._relevance)
         more = self._explain(second, "grew")
+        if len(more) < room and self._matters_more(second, top):
+            return [*more, *sentences][:room]
+        return [*sentences, *more][:room]
+
+    def _matters_more(self, name: str, top: str) -> bool:
+        """Return whether to explain a row before `top`, the row that grew most."""
         if top == GARBAGE and not self._garbage_cause():
-            return [*more, *sentences]  # ordinary garbage only follows from the other
-        if self._remaining(second) > self._remaining(top) + self._growth(top) * 3 / 4:
-            return [*more, *sentences]  # a similar size that stays matters more
-        return [*sentences, *more]
+            return True  # ordinary garbage is only a result of the other row's growth
+        # A row that stays large matters more than a similar peak that was freed.
+        return self._remaining(name) > self._remaining(top) + self._growth(top) * 3 / 4
 
     def _row(self, name: str) -> list[int]:
         """Return a row's bytes before the experiment, and after each stage."""
@@ -101,19 +106,26 @@ class Summary:
         row, grew, was_kept = self._row("raft log"), False, False
         for number, activity in enumerate(self.activities):
             reloaded_bytes = min(row[number + 1], activity.reloaded_bytes)
-            grew |= self._is_much("raft log", reloaded_bytes - row[number])
+            # A restart can add only entries that a truncation had dropped.
+            if activity.raft_index > self.truncation.catchup_entries:
+                grew |= self._is_much("raft log", reloaded_bytes - row[number])
             was_kept |= self._is_much("raft log", reloaded_bytes)
         return grew, was_kept
 
     def _garbage_cause(self) -> Cause:
         """Return the kind of request that added the most garbage in one stage.
 
-        Stages with only ordinary writes and watches are skipped; "" if none remains.
+        Stages after the peak, and those with only ordinary writes and watches, are
+        skipped. The result is "" if no stage remains.
         """
         row, found = self._row(GARBAGE), []
-        for number, activity in enumerate(self.activities):
+        until_peak = self.activities[: row.index(max(row))]
+        for number, activity in enumerate(until_peak):
             # After a restart, all garbage is new.
             rise = row[number + 1] - row[0 if activity.has_restart else number]
+            log_bytes = self._row("raft log")[number + 1]
+            if activity.cause == "restart" and not self._is_much(GARBAGE, log_bytes):
+                continue  # the WAL was small; rebuilding the keyIndex left the garbage
             if activity.cause and self._is_much(GARBAGE, rise):
                 found.append((rise, activity.cause))
         return max(found)[1] if found else ""

@@ -15,7 +15,7 @@ import pytest
 import miniet
 from miniet.client import ClientError, EtcdClient, watcher_of
 from miniet.common.units import KIB, MIB
-from miniet.pb.rpc_pb2 import PutRequest, PutResponse, TxnRequest
+from miniet.pb.rpc_pb2 import PutRequest, PutResponse, RangeRequest, TxnRequest
 from miniet.tools.comparison.summary import Summary
 from tests.integration.node.test_compare_memory import binary_of
 
@@ -251,9 +251,22 @@ def write_more(etcd):
     etcd.delete("/small/1", prefix=False)
 
 
+def leave_ranges_unread(etcd):
+    request = RangeRequest(key=b"/big/", range_end=b"/big0")
+    etcd.unread = [etcd.send_range(request) for _ in range(3)]
+    etcd.wait_for_range()
+
+
+def leave_a_future_unread(etcd):
+    etcd.begin_range(b"/big/", b"/big0").exception()  # waits for the response
+
+
 @pytest.mark.parametrize(
     ("request_", "cause"),
     [
+        (leave_ranges_unread, "ranges"),
+        (leave_a_future_unread, "ranges"),
+        (lambda etcd: [etcd.get("/big/1") for _ in range(50)], "ranges"),
         (lambda etcd: etcd.range("/big/", prefix=True, keys_only=True), "ranges"),
         (lambda etcd: etcd.delete("/small/", prefix=True), "delete"),
         (lambda etcd: etcd.defragment(), "defragment"),
@@ -277,6 +290,24 @@ def test_request_that_left_the_garbage_is_recognized(monkeypatch, request_, caus
         Summary, "text", lambda self, _: ",".join(a.cause for a in self.activities)
     )
     assert on_etcd(experiment).summary == f",{cause}"
+
+
+@pytest.mark.parametrize("send", [leave_a_future_unread, leave_ranges_unread])
+def test_unread_range_after_the_last_yield_gets_a_note(send):
+    def experiment(etcd):
+        yield
+        send(etcd)
+
+    assert "after the last yield" in on_etcd(experiment).summary
+
+
+def test_restart_is_not_blamed_for_a_raft_log_that_was_never_truncated():
+    def experiment(etcd):
+        for _ in range(30):
+            etcd.put("key", bytes(MIB))
+        etcd.restart()
+
+    assert "it keeps whole requests" in summary(on_etcd(experiment))
 
 
 def test_experiment_may_catch_ctrl_c_in_a_write(monkeypatch):

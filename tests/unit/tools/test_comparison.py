@@ -174,7 +174,9 @@ def test_summary_names_the_flag_that_bounds_the_raft_log(version, settings, boun
 
 def test_summary_names_the_wal_only_for_a_raft_log_that_a_restart_has_reloaded():
     before = etcd(log=5, garbage=90, mapped=200)
-    restart = Activity("restart", has_restart=True, reloaded_bytes=60 * MIB)
+    restart = Activity(
+        "restart", has_restart=True, reloaded_bytes=60 * MIB, raft_index=9000
+    )
     assert "from the WAL" in summary(before, etcd(log=15, mapped=200), last=restart)
     kept = summary(etcd(log=60), etcd(log=60), last=restart)
     assert re.search("bounded at .* a restart reloads it from the WAL", kept)
@@ -196,6 +198,19 @@ def test_summary_names_the_request_only_if_its_stage_left_the_garbage(cause, rea
     text = summary(loaded, etcd(log=50, garbage=200), last=last)
     assert re.match(f"Garbage .*{reason}.*reuses.*separate experiments", text)
     assert reason not in summary(loaded, loaded, last=last)
+
+
+@pytest.mark.parametrize(("log", "garbage"), [(50, 70), (1, 120)])
+def test_restart_is_not_blamed_for_earlier_garbage_or_without_a_large_log(log, garbage):
+    stages = etcd(log=log, garbage=100), etcd(log=log, garbage=garbage)
+    text = summary(*stages, last=Activity("restart", has_restart=True))
+    assert "requests leave garbage" in text
+
+
+@pytest.mark.parametrize("peak", [{"mapped": 100}, {"garbage": 125}])
+def test_notes_do_not_displace_the_row_that_grew_most(peak):
+    stages = etcd(log=90, **peak), etcd(log=90)
+    assert "grew most" in summary(*stages, notes=["One.", "Two."])
 
 
 def test_summary_does_not_claim_that_3_7_loads_values_for_keys_only():
