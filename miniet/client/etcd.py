@@ -19,6 +19,7 @@ from miniet.client.credentials import NO_CREDENTIALS, Credentials
 from miniet.client.errors import ClientError, error_of
 from miniet.client.patched import check_threads, grpc_timeout
 from miniet.client.watch import WatchStream, watcher_of
+from miniet.common.callbacks import check_function, check_result
 from miniet.common.keys import to_bytes
 from miniet.pb import memory_pb2, rpc_pb2
 
@@ -107,7 +108,7 @@ class EtcdClient(Calls):
         *,
         lease: int = 0,
         in_flight: int = CALLS_IN_FLIGHT,
-        on_put: Callable[[], None] = lambda: None,
+        on_put: Callable[[], object] = lambda: None,
     ) -> int:
         """Write key-value pairs concurrently, with one put request each.
 
@@ -118,6 +119,7 @@ class EtcdClient(Calls):
         Returns:
             the highest revision written; 0 if `pairs` is empty.
         """
+        check_function("on_put", on_put)
         requests = (
             rpc_pb2.PutRequest(key=key, value=value, lease=lease)
             for key, value in pairs
@@ -126,7 +128,7 @@ class EtcdClient(Calls):
         revision = 0
         for answer in answers:
             revision = max(revision, int(answer.header.revision))
-            on_put()
+            check_result("on_put", on_put())
         return revision
 
     def put_together(

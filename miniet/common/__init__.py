@@ -3,6 +3,7 @@
 - Storage: `checksum`, `dict_like`, `keys`, `protowire`, `schema`, `steps`.
 - The operating system: `directories`, `system`.
 - Text: `commands`, `terminal`, `units`, `yaml_loader`.
+- Users' functions: `callbacks`.
 - This installation: `compiled`, `version`.
 
 Memory that they allocate is attributed to the component that calls them.

@@ -1,12 +1,12 @@
 """Checks the arguments of `compare_memory`, and converts its settings to flags."""
 
-import inspect
 import os
 import shutil
 from collections.abc import Mapping
 from difflib import get_close_matches
 from typing import Any
 
+from miniet.common.callbacks import check_function
 from miniet.embedded.cluster.layout import MEMBER_FLAGS
 from miniet.embedded.cluster.real_etcd import etcd_flags, release_of_binary
 from miniet.node.limits import unsupported
@@ -33,10 +33,7 @@ def check_experiment(experiment: object) -> None:
     """Raise `TypeError` unless the experiment is a plain or a generator function."""
     if not callable(experiment):
         raise TypeError(f"experiment must be a function, not {experiment!r:.80}")
-    if inspect.iscoroutinefunction(experiment) or inspect.isasyncgenfunction(
-        experiment
-    ):
-        raise TypeError("experiment must not be async, because the node's calls block")
+    check_function("experiment", experiment, may_yield=True)
 
 
 def find_binary(etcd: str | os.PathLike[str], settings: Mapping[str, Any]) -> str:

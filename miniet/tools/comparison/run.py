@@ -9,6 +9,7 @@ from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field
 from typing import Any, Generic, Protocol, TypeVar
 
+from miniet.common.callbacks import check_result
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.terminal import escape
 from miniet.embedded.cluster.cluster import Cluster
@@ -262,6 +263,7 @@ def _paired(
 
 def _stages(experiment: Experiment, member: object) -> Generator[object, None, None]:
     result = experiment(member)
+    check_result("experiment", result, may_yield=True)
     if inspect.isgenerator(result):
         yield from result
     else:

@@ -230,6 +230,7 @@ async def asynchronous(etcd):
     [
         (puts(None), TypeError, "must be a function"),
         (asynchronous, TypeError, "async"),
+        (lambda etcd: asynchronous(etcd), TypeError, "returned a coroutine"),
         (lambda etcd: (yield from ()), ValueError, "no stage"),
     ],
 )
