@@ -299,9 +299,10 @@ def verdicts(name, seeds):
             yield seed, verdict(seed, server)
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
-    parser.add_argument("servers", nargs="+", choices=["node", "server", *CURRENT])
+def score(description, servers, verdicts):
+    """Run a generator's command line, and return its exit code."""
+    parser = argparse.ArgumentParser(description=description.partition("\n")[0])
+    parser.add_argument("servers", nargs="+", choices=servers)
     parser.add_argument("--seeds", default="0-99", metavar="FIRST-LAST")
     options = parser.parse_args()
     first, last = map(int, options.seeds.split("-"))
@@ -318,4 +319,4 @@ def main():
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(score(__doc__, ["node", "server", *CURRENT], verdicts))
