@@ -5,7 +5,7 @@ import gc
 import threading
 import tracemalloc
 from asyncio.tasks import sleep
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Coroutine, Mapping, Sequence
 from contextlib import (
     AbstractAsyncContextManager,
     AbstractContextManager,
@@ -80,6 +80,7 @@ class AsyncServer(MemberServer):
             preload_http()
         if clients.are_local:
             preload_tracer()
+        self._options = options
         self.certificates = options.certificates
         self._users = options.users
         self._clients = clients
@@ -93,6 +94,8 @@ class AsyncServer(MemberServer):
         )
         self._recorder = Recorder()
         self._generation = 0  # rises with each startup and reset
+        self._canceled_total = 0  # watchers that `cancel_watches` has canceled
+        self._reset_total = 0  # calls of `reset`
 
     @property
     def url(self) -> str:
@@ -117,6 +120,7 @@ class AsyncServer(MemberServer):
                 f"only a memory-only server can be reset; {self.data_dir} is unchanged"
             )
         check_can_start("the server")
+        self._reset_total += 1
         self._movable_clock.reset()
         if not await self._reset_in_place():
             self._recorder.clear()
@@ -140,6 +144,14 @@ class AsyncServer(MemberServer):
             self._driver, self._movable_clock, seconds, is_held=self._is_held
         )
         self._commit_due(seconds)
+
+    def _lease_time_s(self) -> float:
+        """Return the seconds on the clock by which the server's leases expire."""
+        return self._movable_clock.monotonic_s()
+
+    def _run_on_loop(self, work: Coroutine[Any, Any, object]) -> None:
+        """From another thread, run a coroutine on the server's loop and wait for it."""
+        asyncio.run_coroutine_threadsafe(work, self.failed.get_loop()).result()
 
     def _commit_due(self, advanced_s: float) -> None:
         """Commit the backend if the clock jumped by at least its commit interval."""
@@ -308,6 +320,10 @@ class AsyncServer(MemberServer):
         self._check_running()
         await self._faults.catch_up_one_revision()
 
+    def _failure_times(self) -> dict[str, float]:
+        self._check_running()
+        return self._faults.failure_times.copy()
+
     async def drop_connections(self) -> None:
         """Drop all client connections once; see `Server.drop_connections`."""
         self._check_running()
@@ -317,7 +333,9 @@ class AsyncServer(MemberServer):
     async def cancel_watches(self, reason: str = "") -> int:
         """Cancel every open watcher; see `Server.cancel_watches`."""
         self._check_running()
-        return self._faults.cancel_watches(reason)
+        count = self._faults.cancel_watches(reason)
+        self._canceled_total += count
+        return count
 
     def recording(
         self, *methods: str, key: str | bytes | None = None, prefix: bool = False

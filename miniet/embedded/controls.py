@@ -36,6 +36,7 @@ class Controls(ABC):
     _is_frozen = False
     _advanced_s = 0.0  # the sum of all jumps of the clock
     _canceled_total = 0  # watchers that `cancel_watches` has canceled
+    _reset_total = 0  # calls of `Server.reset`
 
     def _lease_time_s(self) -> float:
         """Return the seconds on the clock by which the server's leases expire.
@@ -309,6 +310,10 @@ class Controls(ABC):
     def _catch_up_one_revision(self) -> None:
         """During `_holding_catch_up`, send unsynced watchers one past revision."""
         self._link().call("_catch_up_one_revision")
+
+    def _failure_times(self) -> dict[str, float]:
+        """Return the monotonic time of each gRPC method's last injected error."""
+        return dict(self._link().call("_failure_times"))
 
     def drop_connections(self) -> None:
         """Drop all client connections once; open calls fail with UNAVAILABLE."""

@@ -8,7 +8,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from miniet.clock import to_seconds
+from miniet.clock import monotonic, to_seconds
 from miniet.embedded.arguments import check_count
 from miniet.embedded.black_hole import BlackHole
 from miniet.embedded.data import RootClient
@@ -56,6 +56,8 @@ class Faults:
     A gRPC method's handler is wrapped only once a fault needs it, so calls have no
     overhead until then. The handlers of long-lived streams are always wrapped, because
     a later fault may apply to a request on a stream that is already open.
+
+    failure_times: the monotonic time of each gRPC method's last injected error.
     """
 
     def __init__(
@@ -66,6 +68,7 @@ class Faults:
         root: RootClient,
     ) -> None:
         self.holds = Holds(driver, root.call)
+        self.failure_times: dict[str, float] = {}
         self._driver = driver
         self._calls = calls
         self._clients = clients
@@ -367,6 +370,7 @@ class Faults:
                     # The injected error also replaces the server's own error.
                     with suppress(RequestError):
                         await run()
+                self.failure_times[name] = monotonic()
                 raise CallError(failure.code, failure.message)
 
 

@@ -227,6 +227,7 @@ class Server(Controls):
             StartError: the server has a `data_dir`, or the restart failed.
         """
         self._call_or_stop("reset")
+        self._reset_total += 1
         self._end_recordings()
 
     def restart(self) -> None:

@@ -14,11 +14,13 @@ api                         request and response types
     validation                  checking a history before it is played
     properties, watchers        playing a history, and reporting violated properties
     wire, remote, servers       protobuf, gRPC, and server processes
+    embedded_host               the state of a server that a test has started
     node_target                 playing a history on a toy node instead of a server
     targets                     code shared by `remote` and `node_target`
     shrinking                   shortening a failing history
     etcdctl, counterexample     printing a failing history as commands
     known_issues                recognizing etcd's known bugs
+    subjects                    what each kind of server can do in a check
     checking, interference      `check_history`, and what may disturb it
     caches, outages             `check_cache`, and the outages that it uses
     search, saved               `miniet check compaction` and its JSON

@@ -26,6 +26,7 @@ from itertools import pairwise
 from random import Random
 from typing import TYPE_CHECKING, Any, cast
 
+from miniet.common.callbacks import check_function, check_result
 from miniet.common.keys import key_text, to_bytes
 from miniet.testing.api import (
     CompareTarget,
@@ -41,6 +42,7 @@ from miniet.testing.api import (
     Txn,
     TxnAnswer,
 )
+from miniet.testing.embedded_host import EmbeddedHost
 from miniet.testing.generator import has_default_data, operations_of
 from miniet.testing.model import in_range
 from miniet.testing.outages import (
@@ -53,8 +55,9 @@ from miniet.testing.outages import (
     patience,
     wait_for_watcher,
 )
-from miniet.testing.remote import EmbeddedHost, Remote
+from miniet.testing.remote import Remote
 from miniet.testing.responses import describe
+from miniet.testing.subjects import check_outage_arguments
 from miniet.testing.targets import UNUSED_KEY
 from miniet.testing.validation import normalized
 
@@ -115,16 +118,15 @@ def check_cache(
     Raises:
         AssertionError: the cache is wrong; the message lists the preceding steps.
         TypeError, ValueError: a request is invalid, as for `check_history`.
+        TypeError: `read` is async, or `server` is not a `Server` or a cluster's member.
         ValueError: an outage disconnected no client, or the server rejected a write
             that the check added to the history.
         InvalidRequestError: the server rejects a write as invalid or too large.
         RuntimeError: the call has blocked the cache's event loop.
     """
     __tracebackhide__ = True
-    if not hasattr(endpoint, "black_hole"):
-        raise TypeError(
-            f"endpoint must come from server.second_endpoint(), not be {endpoint!r:.80}"
-        )
+    check_outage_arguments(server, endpoint)
+    check_function("read", read, may_yield=True)
     check = _Check(normalized(history), server, endpoint, read, patience(timeout_s))
     try:
         check.run()
@@ -569,7 +571,9 @@ class _Check:
             raise
 
     def _faults(self) -> list[str]:
-        cached = _encoded(self._read())
+        cache = self._read()
+        check_result("read", cache, may_yield=True)
+        cached = _encoded(cache)
         stored = self._data()
         faults = [
             f"{key_text(key)} is {_text(cached.get(key))} in the cache, but "

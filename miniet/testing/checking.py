@@ -1,16 +1,14 @@
 """`check_history`: plays one history on the server or toy node of a user's test."""
 
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import AbstractContextManager, ExitStack, suppress
-from dataclasses import dataclass, replace
+from contextlib import AbstractContextManager, ExitStack
+from dataclasses import replace
 from itertools import zip_longest
 from typing import TYPE_CHECKING
 
-from miniet.client.errors import ClientError
-from miniet.clock import monotonic
+from miniet.common.callbacks import check_function, check_result
 from miniet.common.terminal import escape
-from miniet.node.toy_node import ToyNode
-from miniet.releases import Release, release_of
+from miniet.releases import Release
 from miniet.testing.api import History, Range, Request, Watch, WatchAnswer
 from miniet.testing.counterexample import issue_notes, violation_text
 from miniet.testing.interference import Interference
@@ -22,23 +20,27 @@ from miniet.testing.known_issues import (
     known_issue,
 )
 from miniet.testing.model import Model
-from miniet.testing.node_target import NodeTarget, check_playable
 from miniet.testing.properties import (
     OF_WATCHES,
     InvalidRequestError,
     Property,
-    Target,
+    SlowCompactionError,
     UndecidedError,
     Violation,
     play,
 )
 from miniet.testing.responses import describe
 from miniet.testing.space import LEASE_BYTES
-from miniet.testing.targets import is_empty
+from miniet.testing.subjects import Subject, subject_of
+from miniet.testing.targets import state_behind
 from miniet.testing.validation import normalized
 
 if TYPE_CHECKING:
+    from miniet.embedded.async_server import AsyncServer
+    from miniet.embedded.cluster.cluster import Cluster
+    from miniet.embedded.cluster.member import Member
     from miniet.embedded.server import Server
+    from miniet.node.toy_node import ToyNode
 
 _HARMLESS = LOST_DELETION, SKIPPED_EVENTS, EARLY_PROGRESS
 """Bugs of old releases that `check_history` ignores, because they affect only what the
@@ -47,12 +49,12 @@ history's own watches receive."""
 
 def check_history(
     history: Iterable[Request],
-    server: "Server | ToyNode",
+    server: "Server | AsyncServer | Cluster | Member | ToyNode",
     *,
     after: Callable[[int], object] | None = None,
     outage: Callable[[], AbstractContextManager[object]] | None = None,
 ) -> None:
-    """Play a history on an empty `Server` or `ToyNode`, and compare it with `Model`.
+    """Play a history on an empty server or toy node, and compare it with `Model`.
 
     The model follows the server's release. Nothing else may write or compact meanwhile,
     and a lease must not expire while the history depends on it.
@@ -60,88 +62,34 @@ def check_history(
     Args:
         history: a list of requests, for example from `histories`. `Restart(kill=True)`
             is treated as a normal restart.
+        server: for an `AsyncServer`, call this function with `asyncio.to_thread`. A
+            cluster must be new, because it keeps its revision after `reset`.
         after: called with the index of each request once it completes, so that you can
-            run your own code between requests.
+            run your own code between requests. It must not be async or a generator.
         outage: returns a context manager that disconnects your client, such as
             `cannot_resume` or `compacted_before_watch`. The outage covers the last
             compaction and some writes that it discards, so that a watch cannot resume.
             The check itself must still reach the server.
     Raises:
-        AssertionError: a property is violated; the message is the counterexample.
+        AssertionError: a property is violated; the message is the counterexample. It
+            abbreviates long values, so the attribute `history` has all the requests.
         TypeError, ValueError: a request is invalid; the message names it and its field.
-        ValueError: something else has written, compacted or changed a lease.
-        MinietError: a request timed out, or the check lost its connection.
-        NotImplementedError: `server` is a toy node, which supports neither `outage`
-            nor watchers that stay open.
+        TypeError: a function would not run, or `server` cannot play the history. A toy
+            node supports neither `outage` nor watchers that stay open; its error is
+            also a `NotImplementedError`.
+        ValueError: the test has written, compacted, changed a lease or injected an
+            error, or the server's state, such as NOSPACE, prevents a request.
+        MinietError: the result is inconclusive, because of a timeout, a lost
+            connection, or flags that make a compaction too slow to wait for.
     """
     __tracebackhide__ = True
     history = normalized(history)
-    for name, given in (("after", after), ("outage", outage)):
-        if given is not None and not callable(given):
-            raise TypeError(f"{name} takes a function, not {given!r:.80}")
-    if isinstance(server, ToyNode):
-        check_playable(history, has_outage=outage is not None)
-    subject = _of_node(server) if isinstance(server, ToyNode) else _of_server(server)
+    if after is not None:
+        check_function("after", after)
+    if outage is not None:
+        check_function("outage", outage, advice="use contextlib.contextmanager")
+    subject = subject_of(server, history, has_outage=outage is not None)
     _Check(history, subject, after, outage).run()
-
-
-@dataclass(frozen=True)
-class _Subject:
-    """What a check needs of a toy node or a server."""
-
-    target: Target
-    release: Release
-    list_leases: Callable[[], set[int]]
-    now_s: Callable[[], float]
-    auth_record_sizes: Callable[[], list[int]] = list
-    has_canceled_watchers: Callable[[], bool] = bool
-    has_other_clients: bool = False
-
-
-def _of_node(node: ToyNode) -> _Subject:
-    # Reject existing leases too: a node numbers its leases from 1, so their IDs would
-    # clash with the history's.
-    if not is_empty(node) or len(node.lessor):
-        raise ValueError("check_history needs an empty toy node; create a new one")
-    return _Subject(
-        NodeTarget(node),
-        node.store.release,
-        lambda: set(node.lessor),
-        node._clock.monotonic_s,
-    )
-
-
-def _of_server(server: "Server") -> _Subject:
-    from miniet.testing import remote  # only a server needs grpcio
-
-    # These two helpers ignore errors. If the server is broken, the history's own
-    # requests will fail and report it.
-    def list_leases() -> set[int]:
-        with suppress(ClientError):
-            return set(server.client().leases())
-        return set()
-
-    def auth_record_sizes() -> list[int]:
-        with suppress(ClientError):
-            return remote.auth_record_sizes(server.client())
-        return []
-
-    if not is_empty(server.client()):
-        raise ValueError("check_history needs an empty server; call reset() first")
-    # `controls` is a cluster's first member, or else the server itself. Its attributes
-    # are read with defaults, because `server` may be a user's wrapper that has only
-    # `client`, `restart` and `is_running`.
-    controls = [*getattr(server, "members", ()), server][0]
-    canceled_before = getattr(controls, "_canceled_total", 0)
-    return _Subject(
-        remote.Remote(remote.EmbeddedHost(server)),
-        release_of(server.client().status().version),
-        list_leases,
-        getattr(controls, "_lease_time_s", monotonic),
-        auth_record_sizes,
-        lambda: getattr(controls, "_canceled_total", 0) > canceled_before,
-        has_other_clients=True,
-    )
 
 
 class _Check:
@@ -150,29 +98,36 @@ class _Check:
     def __init__(
         self,
         history: History,
-        subject: _Subject,
+        subject: Subject,
         after: Callable[[int], object] | None,
         outage: Callable[[], AbstractContextManager[object]] | None,
     ) -> None:
         self._history, self._subject = history, subject
         self._after, self._outage = after, outage
-        self._interference = Interference(
-            history, subject.target, subject.release, subject.list_leases, subject.now_s
-        )
+        self._interference = Interference(history, subject)
+        self._release = subject.model.release
         self._outage_block = ExitStack()
-        self._outage_span = _outage_span(history, subject.release) if outage else None
+        self._outage_span = _outage_span(history, self._release) if outage else None
         self._position = 0  # of the request that is being played
 
     def run(self) -> None:
         __tracebackhide__ = True
         self._interference.require_unused_leases()
-        with self._outage_block:
+        try:
             self._switch_outage()
             for found in self._violations():
                 if found.issue not in _HARMLESS:
-                    found = self._explained(found)
-                    text = violation_text(found, issue_notes(found.issue))
-                    raise AssertionError(f"\n{text}")
+                    raise self._counterexample(self._explained(found))
+        except BaseException as error:
+            # End the outage, but do not let it suppress the error, as `with` would.
+            self._outage_block.__exit__(type(error), error, error.__traceback__)
+            raise
+        self._outage_block.close()
+
+    def _counterexample(self, found: Violation) -> AssertionError:
+        error = AssertionError(f"\n{violation_text(found, issue_notes(found.issue))}")
+        vars(error)["history"] = self._history
+        return error
 
     def _violations(self) -> Iterator[Violation]:
         __tracebackhide__ = True
@@ -181,17 +136,22 @@ class _Check:
                 self._history,
                 self._subject.target,
                 after=self._completed,
-                release=self._subject.release,
+                release=self._release,
                 other_records=self._other_records,
             )
         except InvalidRequestError as error:
+            text = f"{error} (history[{self._position}])"
+            cause = self._interference.injection(error.request) or state_behind(error)
             raise ValueError(
-                f"the history is not valid: {error} (history[{self._position}])"
+                f"{text}; {cause}" if cause else f"the history is not valid: {text}"
             ) from None
         except UndecidedError as error:
             place = f"history[{self._position}]"
             text = f"{place}: {error.request!r:.80} is inconclusive: {error}"
-            if self._after or self._outage:
+            has_user_code = self._after or self._outage
+            if injection := self._interference.injection(error.request):
+                text += f"; {injection}"
+            elif has_user_code and not isinstance(error, SlowCompactionError):
                 text += "; `after` and `outage` must leave server.client() connected"
             error.args = ("\n".join([text, *self._notes_on_silence(error.request)]),)
             raise
@@ -211,10 +171,10 @@ class _Check:
         if self._after and self._position == len(self._history):
             # The callback may write or compact now, because no request is left that
             # this could disturb.
-            self._after(position)
+            check_result("after", self._after(position))
         elif self._after:
             with self._interference.read_only_code():
-                self._after(position)
+                check_result("after", self._after(position))
 
     def _switch_outage(self) -> None:
         """Begin or end the outage, if that is due before the next request."""
@@ -222,7 +182,7 @@ class _Check:
             first, last = self._outage_span
             if self._position == first:
                 with self._interference.user_code():
-                    self._outage_block.enter_context(self._outage())
+                    self._outage_block.enter_context(_checked_block(self._outage()))
             elif self._position == last + 1:
                 with self._interference.user_code():
                     self._outage_block.close()
@@ -236,7 +196,7 @@ class _Check:
         """Return the violation with `issue` set to the known bug behind it, if any.
 
         Raise `ValueError` instead if the violation is not the server's fault, because
-        user code, another client or an expired lease caused it.
+        user code, an injected error, another client or an expired lease caused it.
         """
         if found.property is Property.AVAILABILITY:
             return found
@@ -244,6 +204,7 @@ class _Check:
         model = interference.model.copy()
         model.apply(found.history[-1])
         try:
+            interference.check_injection(found)
             if found.property in OF_WATCHES and subject.has_canceled_watchers():
                 raise ValueError("cancel_watches() has canceled the history's watchers")
             interference.check_leases()
@@ -269,6 +230,15 @@ class _Check:
         if describe(expected) == describe(actual):
             return None
         return known_issue([*played, count], model, expected, actual)
+
+
+def _checked_block(block: object) -> AbstractContextManager[object]:
+    """Return the result of `outage`; raise `TypeError` if `with` cannot enter it."""
+    if isinstance(block, AbstractContextManager):
+        return block
+    raise TypeError(
+        f"outage must return a context manager for a plain `with`, not {block!r:.80}"
+    )
 
 
 def _difference(found: Violation) -> str:

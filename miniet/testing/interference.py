@@ -1,23 +1,25 @@
 """Detects changes to a server that did not come from the history under test.
 
 The model knows only the history. So a correct server's response differs from the
-model's if a lease expires, or if the user's `after` or another client changes the
-server. `Interference` raises `ValueError` for these causes.
+model's if a lease expires, if the test injects an error, or if the user's `after` or
+another client changes the server. `Interference` raises `ValueError` for these causes.
 
 A lease that the history does not depend on may be granted and revoked freely. A lease
 that disappears without one of these causes is still the server's fault.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Never
 
-from miniet.releases import Release
+from miniet.clock import monotonic
+from miniet.testing import wire
 from miniet.testing.api import (
     Compact,
     Grant,
     HashKV,
     History,
+    MeasureSpace,
     Put,
     Range,
     RangeAnswer,
@@ -28,8 +30,9 @@ from miniet.testing.api import (
 )
 from miniet.testing.generator import operations_of
 from miniet.testing.model import Model
-from miniet.testing.properties import Target, Violation
+from miniet.testing.properties import OF_WATCHES, Property, Violation
 from miniet.testing.responses import describe
+from miniet.testing.subjects import Subject
 from miniet.testing.targets import UNUSED_KEY
 
 _TTL_S_MIN = 1
@@ -52,36 +55,26 @@ class Interference:
     """Tracks one history as it runs. Call `completed` after each of its requests.
 
     model: the model with all completed requests applied.
-
-    Args:
-        list_leases: returns the IDs of the server's leases.
-        now_s: returns the time on the clock that expires leases.
     """
 
-    def __init__(
-        self,
-        history: History,
-        target: Target,
-        release: Release,
-        list_leases: Callable[[], set[int]],
-        now_s: Callable[[], float],
-    ) -> None:
-        self.model = Model(release=release)
-        self._history, self._target = history, target
-        self._list_leases, self._now_s = list_leases, now_s
+    def __init__(self, history: History, subject: Subject) -> None:
+        self.model = subject.model
+        self._history, self._subject, self._target = history, subject, subject.target
+        self._list_leases, self._now_s = subject.list_leases, subject.now_s
         self._used = leases_used_by(history)
         self._completed_count = 0
-        self._sent_s = now_s()  # the next request is sent no earlier than this
+        self._mark_time()
         self._earliest_expiry_s: dict[int, float] = {}
         # Leases that user code granted or revoked.
         self._changed_by_user: set[int] = set()
+        self._was_reset_by_user = False
 
     def require_unused_leases(self) -> None:
         """Raise `ValueError` if the server already has one of the history's leases."""
         if leftover := self._present_leases():
             raise ValueError(
                 f"check_history needs an empty server, but it has lease "
-                f"{min(leftover)}, which the history uses; call reset() first"
+                f"{min(leftover)}, which the history uses; {self._subject.reset_advice}"
             )
 
     def completed(self) -> None:
@@ -91,15 +84,20 @@ class Interference:
             ttl_s = max(request.ttl_s, _TTL_S_MIN)
             self._earliest_expiry_s[request.lease_id] = self._sent_s + ttl_s
         self._completed_count += 1
-        self._sent_s = self._now_s()
+        self._mark_time()
+
+    def _mark_time(self) -> None:
+        """Record that the next request is sent no earlier than now, on both clocks."""
+        self._sent_s, self._sent_monotonic_s = self._now_s(), monotonic()
 
     @contextmanager
     def user_code(self) -> Iterator[None]:
-        """Record which of the history's leases appear or disappear during a block."""
-        before = self._present_leases()
+        """Record whether a block resets the server, and which leases it changes."""
+        before, resets = self._present_leases(), self._subject.reset_totals()
         yield
+        self._was_reset_by_user |= resets != self._subject.reset_totals()
         self._changed_by_user ^= before ^ self._present_leases()
-        self._sent_s = self._now_s()
+        self._mark_time()
 
     @contextmanager
     def read_only_code(self) -> Iterator[None]:
@@ -108,6 +106,7 @@ class Interference:
         with self.user_code():
             yield
         after = self._revision(self.model)
+        self._mark_time()
         if after != before and None not in (before, after):
             self._check_leases(used=set())
             self.check_writers(self.model)
@@ -115,11 +114,30 @@ class Interference:
 
     # ---- causes of a wrong response to the next request
 
+    def injection(self, request: Request) -> str:
+        """Return a text if the test has injected an error into a request just sent."""
+        failed = self._subject.failed_since(self._sent_monotonic_s) & _methods(request)
+        return f"the test has injected an error into {min(failed)}" if failed else ""
+
+    def check_injection(self, found: Violation) -> None:
+        """Raise `ValueError` if an injected error explains the unexpected response."""
+        # An error cannot explain wrong keys or events; it must have hit another client.
+        # But it can explain any response to a write, which the client may have retried.
+        is_read = found.property in (Property.READS, *OF_WATCHES)
+        if found.actual[0].startswith("error") or not is_read:
+            self._reject_injection(found.history[-1])
+
+    def _reject_injection(self, request: Request) -> None:
+        if injection := self.injection(request):
+            raise ValueError(
+                f"{injection}; faults must not hit the check's own requests"
+            )
+
     def check_leases(self) -> None:
         """Raise `ValueError` if a lease explains the unexpected response.
 
         That is the case if a lease that the request depends on has expired, or if user
-        code has granted or revoked it.
+        code has granted or revoked it, or reset the server.
         """
         self._check_leases(leases_used_by([self._history[self._completed_count]]))
 
@@ -157,6 +175,8 @@ class Interference:
             )
 
     def _check_leases(self, used: set[int]) -> None:
+        if self._was_reset_by_user:  # which also ends all leases
+            _reject_writer("has been reset")
         # When a lease ends, the server deletes its keys and increments the revision.
         # That changes the response even to a request that does not use the lease.
         with_keys = {pair.lease for pair in self.model.pairs(self.model.revision)}
@@ -188,10 +208,20 @@ class Interference:
         or in the future, return that `Reason`. Return None for any other error.
         """
         oldest = max(model.compact_revision, 1)
-        found = self._target.send(Range(UNUSED_KEY, revision=oldest, count_only=True))
-        if isinstance(found, RangeAnswer):
-            return found.revision
-        return found if isinstance(found, Reason) else None
+        read = Range(UNUSED_KEY, revision=oldest, count_only=True)
+        found = self._target.send(read)
+        if isinstance(found, Reason):
+            self._reject_injection(read)
+            return found
+        return found.revision if isinstance(found, RangeAnswer) else None
+
+
+def _methods(request: Request) -> set[str]:
+    """Return the names of the gRPC methods that a request may call."""
+    if isinstance(request, MeasureSpace):
+        return {"Authenticate", "Defragment", "Status"}
+    path = wire.METHODS[type(request)][0] if type(request) in wire.METHODS else "/Watch"
+    return {"Authenticate", path.partition("/")[2]}
 
 
 def _reject_writer(problem: str) -> Never:

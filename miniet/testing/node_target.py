@@ -27,14 +27,18 @@ from miniet.watch import WatchCreate
 _OPEN_WATCHERS = "the open watchers of histories(watchers=True)"
 
 
+class NeedsServerError(NotImplementedError, TypeError):
+    """An outage or a request needs a network, which the toy node lacks."""
+
+
 def check_playable(history: History, *, has_outage: bool) -> None:
-    """Raise `NotImplementedError` if an outage or a request would need a network."""
+    """Raise `NeedsServerError` if the toy node cannot play a history."""
     if has_outage:
-        raise NotImplementedError(unsupported("the argument outage"))
+        raise NeedsServerError(unsupported("the argument outage"))
     for request in history:
         if isinstance(request, StreamRequest):
             name = type(request).__name__
-            raise NotImplementedError(unsupported(f"{name}, or {_OPEN_WATCHERS}"))
+            raise NeedsServerError(unsupported(f"{name}, or {_OPEN_WATCHERS}"))
 
 
 class NodeTarget:
@@ -44,6 +48,7 @@ class NodeTarget:
         self._node = node
 
     def send(self, request: Request) -> Outcome:
+        self._require_open()
         if isinstance(request, Restart):
             with _reporting_crashes():
                 self._node.restart()
@@ -59,6 +64,7 @@ class NodeTarget:
 
     def watch(self, request: Watch, until: int) -> Outcome:
         """Return all events of a watch, without waiting: the node is synchronous."""
+        self._require_open()
         responses = []
         stream = self._node.watchers.new_stream(on_output=lambda: None)
         with _reporting_crashes(), closing(stream):
@@ -78,6 +84,10 @@ class NodeTarget:
 
     def open_stream(self) -> Never:
         raise NotImplementedError(unsupported(_OPEN_WATCHERS))
+
+    def _require_open(self) -> None:
+        if not self._node._file.discard.alive:
+            raise ValueError("the test has closed the toy node before the last request")
 
 
 @contextmanager

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from miniet.clock import monotonic, to_seconds
 from miniet.embedded.hosting.process import pause
+from miniet.testing.subjects import check_outage_arguments
 
 if TYPE_CHECKING:
     from miniet.embedded.results import HeldCalls
@@ -42,6 +43,7 @@ def cannot_resume(
     Raises:
         ValueError: no client watches through `endpoint`.
     """
+    check_outage_arguments(server, endpoint)
     wait_for_watcher(server, endpoint, timeout_s)
     with _cut_off(server, endpoint, timeout_s):
         yield

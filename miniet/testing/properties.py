@@ -114,8 +114,12 @@ class UnsupportedRequestError(UndecidedError):
     """The server does not implement this kind of request."""
 
 
+class SlowCompactionError(UndecidedError):
+    """The server's flags make a compaction too slow to wait for its space."""
+
+
 class InvalidRequestError(UndecidedError, ValueError):
-    """The server rejects a request as invalid or too large, whatever it has stored."""
+    """The server rejects a request as invalid, too large or not permitted."""
 
 
 class StricterServerError(InvalidRequestError):

@@ -1,8 +1,9 @@
 """Plays histories on a server over gRPC."""
 
 import threading
+from collections.abc import Callable
 from queue import Empty, SimpleQueue
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
 import grpc
 
@@ -10,8 +11,6 @@ from miniet.client import ClientError, EtcdClient
 from miniet.client.channel import open_channel
 from miniet.clock import monotonic
 from miniet.compat.deprecated import keep_old_names
-from miniet.embedded.cluster.member import Member
-from miniet.embedded.cluster.real_etcd import RealEtcd
 from miniet.embedded.hosting.process import pause
 from miniet.pb import rpc_pb2
 from miniet.testing import wire
@@ -29,21 +28,20 @@ from miniet.testing.api import (
     WatchAnswer,
     WatchEvent,
 )
+from miniet.testing.embedded_host import EmbeddedHost as EmbeddedHost
 from miniet.testing.properties import (
     CrashError,
+    SlowCompactionError,
     UndecidedError,
     UnsupportedRequestError,
 )
 from miniet.testing.responses import describe
 from miniet.testing.targets import UNUSED_KEY, refusal, rejected_watcher
 
-if TYPE_CHECKING:
-    from miniet.embedded.server import Server
-
 TIMEOUT_S = 5.0
 """Timeout for a request, which involves only a few small keys."""
-EXIT_S = 1.0
-"""How long to wait for a crashing server to exit after its connections close."""
+PAUSES_S_MAX = 60.0
+"""The longest extra wait for a compaction that the server's flags slow down."""
 _POLL_INTERVAL_S = 0.05
 
 
@@ -65,11 +63,18 @@ class Remote:
         silence_s: how long to wait before concluding that an open watcher will receive
             no more responses. A compaction without `physical` is given twice this time
             to free its space.
+        pauses_s: returns how much longer the server's flags let that compaction take.
     """
 
-    def __init__(self, host: Host, silence_s: float | None = None) -> None:
+    def __init__(
+        self,
+        host: Host,
+        silence_s: float | None = None,
+        pauses_s: Callable[[], float] = float,
+    ) -> None:
         self._host = host
         self._silence_s = silence_s or TIMEOUT_S
+        self._pauses_s = pauses_s
 
     def send(self, request: Request) -> Outcome:
         if isinstance(request, Restart):
@@ -86,7 +91,7 @@ class Remote:
             method, wire.message(request), response_type, timeout_s=TIMEOUT_S
         )
 
-    def watch(self, request: Watch, until: int) -> Outcome:
+    def watch(self, request: Watch, until: int, *, may_retry: bool = True) -> Outcome:
         events: list[WatchEvent] = []
         with self._host.client().watch([wire.message(request)]) as stream:
             timer = threading.Timer(TIMEOUT_S, stream.cancel)
@@ -98,6 +103,11 @@ class Remote:
                     if response.compact_revision:
                         return WatchAnswer(events, response.compact_revision)
                     if response.created and response.canceled:
+                        if may_retry and self._host.client().credentials.user:
+                            # The client's token may have expired, or been lost in a
+                            # restart. A unary call makes the client log in again.
+                            self.send(Range(UNUSED_KEY))
+                            return self.watch(request, until, may_retry=False)
                         raise rejected_watcher(request, response.cancel_reason)
                     if response.canceled:
                         return f"canceled: {response.cancel_reason}"
@@ -109,7 +119,21 @@ class Remote:
                 timer.cancel()
 
     def measure(self, awaited_bytes: int | None) -> Outcome:
-        deadline_s = monotonic() + 2 * self._silence_s
+        found = self._measure(awaited_bytes, 2 * self._silence_s)
+        size = found.size_bytes if isinstance(found, SizeAnswer) else 0
+        if size <= (awaited_bytes or size) or not (pauses_s := self._pauses_s()):
+            return found
+        if pauses_s > PAUSES_S_MAX:
+            raise SlowCompactionError(
+                MeasureSpace(),
+                f"the server's flags let the compaction run for {pauses_s:,.0f} s, and "
+                f"the check waits at most {PAUSES_S_MAX:g} s; raise "
+                "compaction_batch_limit, or lower compaction_sleep_interval_s",
+            )
+        return self._measure(awaited_bytes, pauses_s)
+
+    def _measure(self, awaited_bytes: int | None, timeout_s: float) -> Outcome:
+        deadline_s = monotonic() + timeout_s
         while True:
             is_last = monotonic() >= deadline_s
             try:
@@ -233,26 +257,6 @@ def auth_record_sizes(client: EtcdClient) -> list[int]:
     records += [(name, call("RoleGet", role=name)) for name in call("RoleList").roles]
     # A name is both the record's key and one of its fields.
     return [2 * len(name.encode()) + rest.ByteSize() for name, rest in records]
-
-
-class EmbeddedHost:
-    """The `Host` of a `miniet.Server`, which cannot be killed."""
-
-    def __init__(self, server: "Server") -> None:
-        self._server = server
-
-    def client(self) -> EtcdClient:
-        return self._server.client()
-
-    def restart(self, request: Restart) -> None:
-        self._server.restart()
-
-    def last_output(self) -> str | None:
-        if isinstance(self._server, RealEtcd | Member):
-            deadline_s = monotonic() + EXIT_S
-            while self._server.is_running and monotonic() < deadline_s:
-                pause(_POLL_INTERVAL_S)
-        return None if self._server.is_running else "the server has stopped"
 
 
 keep_old_names(globals())

@@ -14,8 +14,9 @@ from miniet.embedded.cluster.ports import free_ports, release_ports
 from miniet.embedded.hosting.process import Process, ProcessGroup
 from miniet.errors import MinietError
 from miniet.testing.api import Restart
+from miniet.testing.embedded_host import EXIT_S
 from miniet.testing.properties import CrashError, UndecidedError
-from miniet.testing.remote import EXIT_S, TIMEOUT_S
+from miniet.testing.remote import TIMEOUT_S
 from miniet.testing.targets import UNUSED_KEY, is_empty
 
 START_S_MAX = 20.0

@@ -3,7 +3,8 @@
 Half the histories end with keys and values of 125 kB. After compaction and
 defragmentation, `dbSize` may exceed the retained revisions, the leases, and the users
 and roles by about 24 pages. With 4 KiB pages, one leaked record exceeds that. A logical
-compaction has 10 s to free the space.
+compaction has 10 s to free the space. `check_history` adds the pauses that the server's
+flags put between the compaction's batches.
 
 These records fill whole pages, so the property misses a defragmentation that leaves
 pages mostly empty.
@@ -40,6 +41,14 @@ def size_limit(model: Model, other_records: Iterable[int] = ()) -> int:
 def shows_in_size(model: Model) -> bool:
     """Return whether the database would exceed `size_limit` without compaction."""
     return _occupied(_sizes(model.changes())) > size_limit(model)
+
+
+def compaction_batches(model: Model, batch_limit: int) -> int:
+    """Return an upper bound on the full batches that all compactions so far read."""
+    old_count = sum(each.revision <= model.compact_revision for each in model.changes())
+    # Each later compaction reads again the record that was kept for each key.
+    kept_count = len(model.compactions[1:]) * len(model.histories)
+    return (old_count + kept_count) // batch_limit
 
 
 def _sizes(changes: Iterable[Change]) -> list[int]:

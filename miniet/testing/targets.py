@@ -22,6 +22,18 @@ _REASONS = {
     "too large lease TTL": (Reason.LEASE_TTL_TOO_LARGE, "OUT_OF_RANGE"),
 }
 """Suffixes of etcd's error messages, with their gRPC codes. Clients rely on both."""
+_STATES = {
+    "database space exceeded": "the server has a NOSPACE alarm; raise "
+    "quota_backend_bytes, or play the history outside no_space()",
+    "too many requests": "the server is overloaded; let it apply its pending writes",
+    "invalid auth token": "the auth token has expired, and an open watch stream cannot "
+    "log in again; raise auth_token_ttl_s",
+    "permission denied": "the user lacks a permission, or its auth token has expired",
+    "user name is empty": "the server requires a login; enable auth with users=",
+    "revision of auth store is old": "the server's users or roles have changed",
+    "invalid user ID or password": "the user's password has changed",
+}
+"""Suffixes of etcd's errors for a valid request, with the state that causes each."""
 
 
 def is_empty(client: Calls) -> bool:
@@ -47,6 +59,11 @@ def refusal(request: Request, code: str, details: str) -> Reason | str | None:
         kind = StricterServerError if is_stricter else InvalidRequestError
         raise kind(request, f"the server rejects {request!r:.80}: {details}")
     return None
+
+
+def state_behind(error: InvalidRequestError) -> str:
+    """Return the state that made a server reject a valid request, or else ""."""
+    return next((_STATES[text] for text in _STATES if str(error).endswith(text)), "")
 
 
 def rejected_watcher(request: Request, reason: str) -> InvalidRequestError:

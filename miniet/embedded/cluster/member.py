@@ -29,6 +29,7 @@ from miniet.server.errors import NotRunningError, StartError
 if TYPE_CHECKING:
     from miniet.client import EtcdClient
     from miniet.memory.capture import Capture
+    from miniet.server.settings.config import Config
 
 MINIET = (*python_command("miniet"), "serve")
 """The default command. `Member` does not run it literally: it starts a miniet process
@@ -375,6 +376,15 @@ class Member(Controls):
                 if each.is_running and not each.is_paused:
                     blocks.enter_context(Controls._deferring_expiry(each, leases, keys))
             yield
+
+    def _compaction_config(self) -> "Config":
+        """Return a `Config` with only the member's compaction batch limit and pause."""
+        from miniet.server.settings.command_line import read_config
+
+        pattern = r"(compaction-(?:batch-limit|sleep-interval))[= ](\S+)"
+        variables = [f"{name}={value}" for name, value in self._environment.items()]
+        text = " ".join([*variables, *self._command]).lower().replace("_", "-")
+        return read_config([*dict(re.findall(pattern, text)).items()], {})[0]
 
     def _link(self) -> Link:
         restore_unloaded()

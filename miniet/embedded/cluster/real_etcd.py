@@ -107,6 +107,7 @@ class RealEtcd(Server):
                 f"only a memory-only server can be reset; {data_dir} is unchanged"
             )
         check_can_start("etcd")
+        self._reset_total += 1
         self.stop()
         self.start()
         self._clients.wait_out_backoff(self.client_urls[0])

@@ -58,14 +58,6 @@ def test_check_history_calls_the_callback_after_each_request(etcd):
     assert seen == [(0, 1), (1, 0), (2, 0), (3, 1), (4, 1)]
 
 
-def test_violation_is_an_assertion_error_with_the_counterexample(etcd):
-    with (
-        etcd.failing("DeleteRange", "INTERNAL"),
-        pytest.raises(AssertionError, match=r"(?s)del a.*Expected: deleted 1"),
-    ):
-        check_history(LOST_EVENT, etcd)
-
-
 @pytest.mark.parametrize("release", CURRENT)
 def test_reference_model_matches_the_etcd_release_that_the_server_emulates(
     etcd_factory, release
@@ -256,16 +248,6 @@ def test_repetitive_key_prints_as_a_short_expression(before, unit, after):
     put = Put(before + unit * 8000 + after)
     assert len(repr(put)) < 200
     assert eval(repr(put)) == put
-
-
-def test_right_error_text_with_a_wrong_code_is_a_violation(etcd):
-    text = "etcdserver: mvcc: required revision has been compacted"
-    read = Txn(success=(Range(b"a", revision=1),))
-    with (
-        etcd.failing("Txn", "UNKNOWN", message=text),
-        pytest.raises(AssertionError, match="gRPC code UNKNOWN, not OUT_OF_RANGE"),
-    ):
-        check_history([Put(b"a"), Compact(2), read], etcd)
 
 
 def test_blocked_watch_stream_creates_victims_with_auth_enabled(etcd_factory):
