@@ -11,6 +11,7 @@ watch --interactive`, which always ends with an EOF error.
 
 import re
 from collections.abc import Iterator
+from dataclasses import replace
 
 from miniet.common.commands import Placeholder, command
 from miniet.common.keys import prefix_range
@@ -53,6 +54,10 @@ PREAMBLE = [
     f"# Set {ENDPOINT_VARIABLE} to a new, empty server: these commands destroy data.",
     f'{_ETCDCTL}() {{ {_CALL} "$@"; }}',
 ]
+
+REPEATS_MIN = 200
+"""A value that repeats one byte at least this often is printed as an expression."""
+_ARGUMENT_BYTES_MAX = (128 << 10) - 1  # Linux's limit for one argument of a program
 
 _VERBS = {
     Range: "get",
@@ -173,6 +178,9 @@ def line(request: Request) -> str:
                 return "# Suspend the watch's process with SIGSTOP until the next read."
             case ReadEvents():
                 return "sleep 1  # read the events"
+            case Put() if len(request.value) > _ARGUMENT_BYTES_MAX:
+                rest = _arguments(replace(request, value=b"")).replace(' ""', "")
+                return f"printf %s {_word(request.value)} | {_ETCDCTL} {rest}"
             case Txn():
                 return f"{_txn_input(request)} | {_ETCDCTL} txn"
         return f"{_ETCDCTL} {_arguments(request)}"
@@ -245,11 +253,13 @@ def _interval(key: bytes, end: bytes) -> list[str]:
 def _word(text: bytes) -> str:
     """Return `text` as one shell word.
 
-    A large zero-padded number becomes a `printf` substitution. Other text is accepted
-    only if it needs no quoting.
+    A large zero-padded number or a long run of one character becomes a `printf`
+    substitution. Other text is accepted only if it needs no quoting.
     """
     if number := padded_number(text):
         return f'"$(printf %0{len(text)}d {number})"'
     if not _PLAIN_WORD.fullmatch(text):
         raise _InexpressibleError
+    if len(text) >= REPEATS_MIN and text.count(text[0]) == len(text):
+        return f'"$(printf %0{len(text)}d 0 | tr 0 {chr(text[0])})"'
     return text.decode()

@@ -729,6 +729,10 @@ def test_printed_shell_commands_produce_the_same_store_as_the_original_requests(
     history += [Grant(7), Put(b"x", b"v", 7), Grant(7), Txn(success=(LARGE,))]
     history += [Txn((is_large,), (Put(b"y", b"v", 7),)), Revoke(7)]
     history += [Put(b"a", ignore_value=True), Put(b"1".zfill(125_000), b"v")]
+    # These values are too long for an argument of a program.
+    history += [Put("k" * 500, "x" * 200_000), Put("z", b"1".zfill(200_000))]
+    is_repeated = Compare("k" * 500, target="VALUE", operand="x" * 200_000)
+    history += [Txn((is_repeated,), (Put("w", "_" * 200_000),))]
     model = Model()
     for request in history:
         model.apply(request)
