@@ -25,7 +25,6 @@ _REASONS = {
 _STATES = {
     "database space exceeded": "the server has a NOSPACE alarm; raise "
     "quota_backend_bytes, or play the history outside no_space()",
-    "too many requests": "the server is overloaded; let it apply its pending writes",
     "invalid auth token": "the auth token has expired, and an open watch stream cannot "
     "log in again; raise auth_token_ttl_s",
     "permission denied": "the user lacks a permission, or its auth token has expired",
