@@ -11,7 +11,7 @@ from miniet.common.terminal import escape
 from miniet.releases import Release
 from miniet.testing.api import History, Range, Request, Watch, WatchAnswer
 from miniet.testing.counterexample import issue_notes, violation_text
-from miniet.testing.interference import Interference
+from miniet.testing.interference import InjectedError, Interference
 from miniet.testing.known_issues import (
     EARLY_PROGRESS,
     LOST_DELETION,
@@ -66,10 +66,12 @@ def check_history(
             cluster must be new, because it keeps its revision after `reset`.
         after: called with the index of each request once it completes, so that you can
             run your own code between requests. It must not be async or a generator.
+            Its result is ignored, so it must wait for a future that it starts.
         outage: returns a context manager that disconnects your client, such as
             `cannot_resume` or `compacted_before_watch`. The outage covers the last
             compaction and some writes that it discards, so that a watch cannot resume.
-            The check itself must still reach the server.
+            The check itself must still reach the server. A history whose compactions
+            discard no write gets no outage.
     Raises:
         AssertionError: a property is violated; the message is the counterexample. It
             abbreviates long values, so the attribute `history` has all the requests.
@@ -85,7 +87,7 @@ def check_history(
     __tracebackhide__ = True
     history = normalized(history)
     if after is not None:
-        check_function("after", after)
+        check_function("after", after, advice="pass one that waits for its own work")
     if outage is not None:
         check_function("outage", outage, advice="use contextlib.contextmanager")
     subject = subject_of(server, history, has_outage=outage is not None)
@@ -148,10 +150,10 @@ class _Check:
         except UndecidedError as error:
             place = f"history[{self._position}]"
             text = f"{place}: {error.request!r:.80} is inconclusive: {error}"
-            has_user_code = self._after or self._outage
             if injection := self._interference.injection(error.request):
-                text += f"; {injection}"
-            elif has_user_code and not isinstance(error, SlowCompactionError):
+                raise InjectedError(error.request, f"{text}; {injection}") from None
+            has_user_code = self._after or self._outage
+            if has_user_code and not isinstance(error, SlowCompactionError):
                 text += "; `after` and `outage` must leave server.client() connected"
             error.args = ("\n".join([text, *self._notes_on_silence(error.request)]),)
             raise

@@ -71,7 +71,10 @@ class EmbeddedHost:
     def reset_advice(self) -> str:
         """How to get an empty server of this kind."""
         if isinstance(self._owner, Cluster | Member):
-            return "start a new cluster, because a reset cluster keeps its revision"
+            return (
+                "start a new cluster, for example with etcd_cluster_factory, because a "
+                "reset cluster keeps its revision"
+            )
         options = getattr(self._owner, "_options", None)
         if options and (options.data_dir or options.snapshot):
             return "start a new one, with an empty data_dir and no snapshot"

@@ -30,7 +30,7 @@ from miniet.testing.api import (
 )
 from miniet.testing.generator import operations_of
 from miniet.testing.model import Model
-from miniet.testing.properties import OF_WATCHES, Property, Violation
+from miniet.testing.properties import OF_WATCHES, Property, UndecidedError, Violation
 from miniet.testing.responses import describe
 from miniet.testing.subjects import Subject
 from miniet.testing.targets import UNUSED_KEY
@@ -38,6 +38,10 @@ from miniet.testing.targets import UNUSED_KEY
 _TTL_S_MIN = 1
 """A server rounds a shorter lease TTL up to at least this many seconds."""
 _OVERCOMPACTED = "has compacted more than the history"
+
+
+class InjectedError(UndecidedError, ValueError):
+    """An error that the test has injected hit one of the check's own requests."""
 
 
 def leases_used_by(requests: Iterable[Request]) -> set[int]:
@@ -129,9 +133,8 @@ class Interference:
 
     def _reject_injection(self, request: Request) -> None:
         if injection := self.injection(request):
-            raise ValueError(
-                f"{injection}; faults must not hit the check's own requests"
-            )
+            advice = "faults must not hit the check's own requests"
+            raise InjectedError(request, f"{injection}; {advice}")
 
     def check_leases(self) -> None:
         """Raise `ValueError` if a lease explains the unexpected response.

@@ -17,6 +17,7 @@ from functools import partial
 from typing import Any
 
 from miniet.client.errors import ClientError
+from miniet.clock import monotonic
 from miniet.common.callbacks import is_async
 from miniet.node.toy_node import ToyNode
 from miniet.releases import release_of
@@ -140,9 +141,16 @@ def _of_server(server: Any, history: History) -> Subject:
             f"the history has a Restart, but {server!r:.80} has no blocking restart(); "
             "pass the server itself, or use histories(restarts=False)"
         )
-    if not is_empty(server.client()):
-        raise ValueError(f"check_history needs an empty server; {host.reset_advice}")
-    model = Model(release=release_of(server.client().status().version))
+    start_s = monotonic()
+    try:
+        if not is_empty(server.client()):
+            advice = host.reset_advice
+            raise ValueError(f"check_history needs an empty server; {advice}")
+        model = Model(release=release_of(server.client().status().version))
+    except ClientError as error:
+        if host.failed_since(start_s):
+            error.add_note("The test has injected this error into the check's setup.")
+        raise
     canceled_before = host.totals("_canceled_total")
     return Subject(
         remote.Remote(host, pauses_s=partial(host.compaction_pauses_s, model)),

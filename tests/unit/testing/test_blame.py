@@ -55,18 +55,12 @@ def fail_by_itself(monkeypatch, code, message):
 
 @pytest.mark.parametrize("fault", ["failing", "losing_responses"])
 @pytest.mark.parametrize(
-    ("code", "kind"),
-    [
-        ("INTERNAL", ValueError),
-        ("OUT_OF_RANGE", ValueError),
-        ("RESOURCE_EXHAUSTED", ValueError),
-        ("UNAVAILABLE", miniet.MinietError),
-    ],
+    "code", ["INTERNAL", "OUT_OF_RANGE", "RESOURCE_EXHAUSTED", "UNAVAILABLE"]
 )
-def test_injected_error_is_blamed_on_the_test(etcd, fault, code, kind):
+def test_injected_error_is_blamed_on_the_test(etcd, fault, code):
     with (
         getattr(etcd, fault)("Put", code, times=1),
-        pytest.raises(kind, match="the test has injected an error into Put"),
+        pytest.raises(ValueError, match="the test has injected an error into Put"),
     ):
         check_history([PUT], etcd)
 
@@ -85,6 +79,15 @@ def test_injected_error_is_blamed_for_streams_and_measurements(etcd, method, req
         pytest.raises(ValueError, match=f"injected an error into {method}"),
     ):
         check_history([PUT, request_], etcd)
+
+
+@pytest.mark.parametrize("method", ["Put", "Status"])
+def test_injected_timeout_is_still_a_miniet_error(etcd, method):
+    with (
+        etcd.failing(method),
+        pytest.raises(miniet.MinietError, match="test has injected"),
+    ):
+        check_history([PUT], etcd)
 
 
 def test_write_that_an_injected_error_repeats_is_blamed_on_the_test(etcd_factory):
