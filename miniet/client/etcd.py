@@ -32,7 +32,8 @@ CALLS_IN_FLIGHT = 32
 """Maximum number of concurrent calls in bulk methods. More are not faster, because
 grpcio's client is the bottleneck."""
 
-_STALE_TOKEN = ("invalid auth token", "revision of auth store is old")
+STALE_TOKEN = ("invalid auth token", "revision of auth store is old")
+"""Suffixes of the errors after which the client logs in again and retries."""
 _ATTEMPTS = re.compile(r"failed to connect to all addresses; last error: \w+: \S+: ")
 """The part of gRPC's error text before the reason."""
 
@@ -300,7 +301,7 @@ class EtcdClient(Calls):
         try:
             return self._answer(method, attempt)
         except ClientError as error:
-            if not self._metadata or not str(error).endswith(_STALE_TOKEN):
+            if not self._metadata or not str(error).endswith(STALE_TOKEN):
                 raise
         self._log_in()  # the server rejected the request without running it
         return self._answer(method, attempt)

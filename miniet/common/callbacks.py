@@ -6,7 +6,7 @@ assertions never run, and a test passes without them.
 """
 
 import inspect
-from collections.abc import AsyncGenerator, Coroutine, Generator
+from collections.abc import AsyncGenerator, Awaitable, Coroutine, Generator
 from contextlib import AsyncContextDecorator, ContextDecorator
 from functools import partial
 from types import CodeType
@@ -55,6 +55,8 @@ def check_result(name: str, result: object, *, may_yield: bool = False) -> None:
     if isinstance(result, Coroutine):
         result.close()  # otherwise Python also warns that it was never awaited
         problem = "a coroutine, which nothing would await"
+    elif isinstance(result, Awaitable) and not hasattr(result, "add_done_callback"):
+        problem = "an awaitable, which nothing would await"
     elif isinstance(result, AsyncGenerator):
         problem = "an async generator, which would never run"
     elif isinstance(result, Generator) and not may_yield:

@@ -320,7 +320,7 @@ class AsyncServer(MemberServer):
         self._check_running()
         await self._faults.catch_up_one_revision()
 
-    def _failure_times(self) -> dict[str, float]:
+    def _failure_times(self) -> dict[tuple[str, str], float]:
         self._check_running()
         return self._faults.failure_times.copy()
 

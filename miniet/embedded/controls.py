@@ -311,8 +311,8 @@ class Controls(ABC):
         """During `_holding_catch_up`, send unsynced watchers one past revision."""
         self._link().call("_catch_up_one_revision")
 
-    def _failure_times(self) -> dict[str, float]:
-        """Return the monotonic time of each gRPC method's last injected error."""
+    def _failure_times(self) -> dict[tuple[str, str], float]:
+        """Return the monotonic time of each injected error, by method and message."""
         return dict(self._link().call("_failure_times"))
 
     def drop_connections(self) -> None:

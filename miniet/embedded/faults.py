@@ -57,7 +57,7 @@ class Faults:
     overhead until then. The handlers of long-lived streams are always wrapped, because
     a later fault may apply to a request on a stream that is already open.
 
-    failure_times: the monotonic time of each gRPC method's last injected error.
+    failure_times: when an error was last injected, by gRPC method and message.
     """
 
     def __init__(
@@ -68,7 +68,7 @@ class Faults:
         root: RootClient,
     ) -> None:
         self.holds = Holds(driver, root.call)
-        self.failure_times: dict[str, float] = {}
+        self.failure_times: dict[tuple[str, str], float] = {}
         self._driver = driver
         self._calls = calls
         self._clients = clients
@@ -98,6 +98,7 @@ class Faults:
         self.holds.clear()
         self._driver.may_catch_up.set()
         self._failures.clear()
+        self.failure_times.clear()
         while self._held:
             self._held.pop().end()
         while self._delays:
@@ -370,7 +371,7 @@ class Faults:
                     # The injected error also replaces the server's own error.
                     with suppress(RequestError):
                         await run()
-                self.failure_times[name] = monotonic()
+                self.failure_times[name, failure.message] = monotonic()
                 raise CallError(failure.code, failure.message)
 
 

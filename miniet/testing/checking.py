@@ -206,7 +206,7 @@ class _Check:
         model = interference.model.copy()
         model.apply(found.history[-1])
         try:
-            interference.check_injection(found)
+            interference.check_injection(found.history[-1])
             if found.property in OF_WATCHES and subject.has_canceled_watchers():
                 raise ValueError("cancel_watches() has canceled the history's watchers")
             interference.check_leases()

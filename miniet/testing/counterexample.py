@@ -86,11 +86,13 @@ def _with_products(line: str) -> str:
 
 
 def _short_command(line: str) -> str:
-    """Abbreviate a long command, and comment it out so that nobody runs it."""
+    """Abbreviate a comment, or a command with a long value, which then cannot run."""
     command, mark, remark = line.partition("  # ")
-    if (short := _abbreviated(command)) != command and not command.startswith("#"):
-        short = f"# {short}"
-    return short + mark + _abbreviated(remark)
+    if command.lstrip().startswith("#"):
+        command = _abbreviated(command)
+    elif max(map(len, re.split(r"[ \\]", command))) > _LINE_CHARACTERS_MAX:
+        command = f"# {_abbreviated(command)}"
+    return command + mark + _abbreviated(remark)
 
 
 def _short_lines(lines: Sequence[str], others: Sequence[str]) -> list[str]:

@@ -8,6 +8,7 @@ from miniet.clock import monotonic
 from miniet.common.callbacks import check_result, is_async
 from miniet.embedded.cluster.cluster import Cluster
 from miniet.embedded.cluster.member import Member
+from miniet.embedded.options import Options
 from miniet.errors import MinietError
 from miniet.testing.api import Restart
 from miniet.testing.model import Model
@@ -22,6 +23,7 @@ class EmbeddedHost:
 
     It restarts the server even if the request is to kill it. `server` may also be a
     user's wrapper that has only `client`, so other attributes are read with defaults.
+    The faults and flags of a server behind such a wrapper are unknown.
     """
 
     def __init__(self, server: Any) -> None:
@@ -29,10 +31,13 @@ class EmbeddedHost:
         # If a wrapper has borrowed the method, this is the server behind the wrapper.
         self._owner = getattr(server.client, "__self__", server)
         self._members = [*getattr(self._owner, "members", ())] or [self._owner]
+        options = getattr(self._owner, "_options", None)
+        self._options = options if isinstance(options, Options) else None
         self.lease_time_s = getattr(self._members[0], "_lease_time_s", monotonic)
 
     def client(self) -> EtcdClient:
         client: EtcdClient = self._server.client()
+        self._last_client = client
         return client
 
     @property
@@ -54,7 +59,10 @@ class EmbeddedHost:
             NotRunningError: the test itself has stopped the server.
         """
         processes = [each for each in self._members if isinstance(each, Member)]
-        if not any(each.has_crashed(EXIT_S / len(processes)) for each in processes):
+        if isinstance(self._owner, Cluster):  # only the leader got the request
+            address = self._last_client.endpoint.address
+            processes = [each for each in processes if each.endpoint == address]
+        if not any(each.has_crashed(EXIT_S) for each in processes):
             if getattr(self._server, "is_running", True):
                 return None
             self._require_not_stopped()
@@ -75,8 +83,7 @@ class EmbeddedHost:
                 "start a new cluster, for example with etcd_cluster_factory, because a "
                 "reset cluster keeps its revision"
             )
-        options = getattr(self._owner, "_options", None)
-        if options and (options.data_dir or options.snapshot):
+        if self._options and (self._options.data_dir or self._options.snapshot):
             return "start a new one, with an empty data_dir and no snapshot"
         return "call reset() first"
 
@@ -84,21 +91,23 @@ class EmbeddedHost:
         """Return a counter of the test's actions, for the server and each member."""
         return [getattr(each, counter, 0) for each in (self._owner, *self._members)]
 
-    def failed_since(self, since_s: float) -> set[str]:
-        """Return the gRPC methods that got an injected error since a monotonic time."""
-        methods: set[str] = set()
+    def failures_since(self, since_s: float) -> set[tuple[str, str]]:
+        """Return the method and message of each error injected since a time."""
+        failures: set[tuple[str, str]] = set()
         for member in self._members:
-            with suppress(MinietError):  # it is not running, or is a real etcd
-                times: dict[str, float] = getattr(member, "_failure_times", dict)()
-                methods |= {name for name in times if times[name] >= since_s}
-        return methods
+            if hasattr(member, "_failure_times"):
+                with suppress(MinietError):  # it is not running, or is a real etcd
+                    times = member._failure_times()
+                    failures |= {each for each in times if times[each] >= since_s}
+        return failures
 
     def compaction_pauses_s(self, model: Model) -> float:
         """Return how long the server's flags may pause the model's compactions."""
-        first = self._members[0]
-        config = getattr(first, "config", None)
-        if isinstance(first, Member):
+        if isinstance(first := self._members[0], Member):
             config = first._compaction_config()
-        limit = getattr(config, "compaction_batch_limit", 1)
-        interval_s: float = getattr(config, "compaction_sleep_interval_s", 0)
-        return compaction_batches(model, limit) * interval_s
+        elif self._options:
+            config = self._options.config
+        else:
+            return 0
+        batch_count = compaction_batches(model, config.compaction_batch_limit)
+        return batch_count * config.compaction_sleep_interval_s

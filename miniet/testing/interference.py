@@ -25,12 +25,13 @@ from miniet.testing.api import (
     RangeAnswer,
     Reason,
     Request,
+    Restart,
     Revoke,
     Txn,
 )
 from miniet.testing.generator import operations_of
 from miniet.testing.model import Model
-from miniet.testing.properties import OF_WATCHES, Property, UndecidedError, Violation
+from miniet.testing.properties import UndecidedError, Violation
 from miniet.testing.responses import describe
 from miniet.testing.subjects import Subject
 from miniet.testing.targets import UNUSED_KEY
@@ -71,7 +72,7 @@ class Interference:
         self._earliest_expiry_s: dict[int, float] = {}
         # Leases that user code granted or revoked.
         self._changed_by_user: set[int] = set()
-        self._was_reset_by_user = False
+        self._reset_totals = subject.reset_totals()
 
     def require_unused_leases(self) -> None:
         """Raise `ValueError` if the server already has one of the history's leases."""
@@ -84,7 +85,12 @@ class Interference:
     def completed(self) -> None:
         """Record that the history's next request received the correct response."""
         request = self._history[self._completed_count]
-        if self.model.apply(request) is None and isinstance(request, Grant):
+        model = self.model
+        has_data = model.revision > 1 or model.leases or model.compactions
+        if isinstance(request, Restart) or not has_data:
+            # Ignore a reset that lost nothing, or that the server did as its restart.
+            self._reset_totals = self._subject.reset_totals()
+        if model.apply(request) is None and isinstance(request, Grant):
             ttl_s = max(request.ttl_s, _TTL_S_MIN)
             self._earliest_expiry_s[request.lease_id] = self._sent_s + ttl_s
         self._completed_count += 1
@@ -96,10 +102,9 @@ class Interference:
 
     @contextmanager
     def user_code(self) -> Iterator[None]:
-        """Record whether a block resets the server, and which leases it changes."""
-        before, resets = self._present_leases(), self._subject.reset_totals()
+        """Record which of the history's leases appear or disappear during a block."""
+        before = self._present_leases()
         yield
-        self._was_reset_by_user |= resets != self._subject.reset_totals()
         self._changed_by_user ^= before ^ self._present_leases()
         self._mark_time()
 
@@ -123,15 +128,8 @@ class Interference:
         failed = self._subject.failed_since(self._sent_monotonic_s) & _methods(request)
         return f"the test has injected an error into {min(failed)}" if failed else ""
 
-    def check_injection(self, found: Violation) -> None:
-        """Raise `ValueError` if an injected error explains the unexpected response."""
-        # An error cannot explain wrong keys or events; it must have hit another client.
-        # But it can explain any response to a write, which the client may have retried.
-        is_read = found.property in (Property.READS, *OF_WATCHES)
-        if found.actual[0].startswith("error") or not is_read:
-            self._reject_injection(found.history[-1])
-
-    def _reject_injection(self, request: Request) -> None:
+    def check_injection(self, request: Request) -> None:
+        """Raise `InjectedError` if an injected error hit a request just sent."""
         if injection := self.injection(request):
             advice = "faults must not hit the check's own requests"
             raise InjectedError(request, f"{injection}; {advice}")
@@ -178,7 +176,7 @@ class Interference:
             )
 
     def _check_leases(self, used: set[int]) -> None:
-        if self._was_reset_by_user:  # which also ends all leases
+        if self._subject.reset_totals() != self._reset_totals:
             _reject_writer("has been reset")
         # When a lease ends, the server deletes its keys and increments the revision.
         # That changes the response even to a request that does not use the lease.
@@ -214,7 +212,7 @@ class Interference:
         read = Range(UNUSED_KEY, revision=oldest, count_only=True)
         found = self._target.send(read)
         if isinstance(found, Reason):
-            self._reject_injection(read)
+            self.check_injection(read)
             return found
         return found.revision if isinstance(found, RangeAnswer) else None
 

@@ -2,6 +2,7 @@
 
 import threading
 from collections.abc import Callable
+from math import inf
 from queue import Empty, SimpleQueue
 from typing import Any, Protocol
 
@@ -9,6 +10,7 @@ import grpc
 
 from miniet.client import ClientError, EtcdClient
 from miniet.client.channel import open_channel
+from miniet.client.etcd import STALE_TOKEN
 from miniet.clock import monotonic
 from miniet.compat.deprecated import keep_old_names
 from miniet.embedded.hosting.process import pause
@@ -75,6 +77,7 @@ class Remote:
         self._host = host
         self._silence_s = silence_s or TIMEOUT_S
         self._pauses_s = pauses_s
+        self._last_error = (-inf, "")  # its monotonic time and its message
 
     def send(self, request: Request) -> Outcome:
         if isinstance(request, Restart):
@@ -150,6 +153,13 @@ class Remote:
     def open_stream(self) -> "_Stream":
         return _Stream(self, self._host.client(), self._silence_s)
 
+    def may_have_received(self, message: str, since_s: float) -> bool:
+        """Return whether a call since a monotonic time may have got this error."""
+        if message.endswith(STALE_TOKEN) and self._host.client().credentials.user:
+            return True  # the client retries after such an error, which hides it
+        time_s, details = self._last_error
+        return time_s >= since_s and details.split() == message.split()
+
     def _failure(self, request: Request, error: Exception) -> Reason | str:
         """Convert a failed call to an outcome that can be compared with the model.
 
@@ -159,6 +169,7 @@ class Remote:
         code, details = "", str(error)
         if isinstance(status, grpc.Call):
             code, details = status.code().name, status.details()
+        self._last_error = monotonic(), details
         if refused := refusal(request, code, details):
             return refused
         if (output := self._host.last_output()) is not None:

@@ -10,7 +10,9 @@ These records fill whole pages, so the property misses a defragmentation that le
 pages mostly empty.
 """
 
+from bisect import bisect
 from collections.abc import Iterable
+from itertools import pairwise
 from mmap import PAGESIZE
 
 from miniet.testing.api import Change
@@ -45,10 +47,16 @@ def shows_in_size(model: Model) -> bool:
 
 def compaction_batches(model: Model, batch_limit: int) -> int:
     """Return an upper bound on the full batches that all compactions so far read."""
-    old_count = sum(each.revision <= model.compact_revision for each in model.changes())
-    # Each later compaction reads again the record that was kept for each key.
-    kept_count = len(model.compactions[1:]) * len(model.histories)
-    return (old_count + kept_count) // batch_limit
+    revisions = sorted(each.revision for each in model.changes())
+    creations = sorted(each[0].revision for each in model.histories.values())
+    count = 0
+    for previous, revision in pairwise([0, *model.compactions]):
+        # A compaction reads the changes since the previous one, and at most one older
+        # record for each key.
+        kept_count = bisect(creations, previous)
+        new_count = bisect(revisions, revision) - bisect(revisions, previous)
+        count += (kept_count + new_count) // batch_limit
+    return count
 
 
 def _sizes(changes: Iterable[Change]) -> list[int]:

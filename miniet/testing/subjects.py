@@ -35,7 +35,8 @@ class Subject:
     model: starts empty; `Interference` applies each completed request to it.
     reset_advice: how to get an empty server of this kind.
     now_s: returns the time on the clock that expires leases.
-    failed_since: returns the gRPC methods that got an injected error since a time.
+    failed_since: returns the gRPC methods whose injected errors have reached the
+        check since a monotonic time.
     """
 
     target: Target
@@ -134,6 +135,13 @@ def _of_server(server: Any, history: History) -> Subject:
             return remote.auth_record_sizes(server.client())
         return []
 
+    def failed_since(since_s: float) -> set[str]:
+        return {
+            method
+            for method, message in host.failures_since(since_s)
+            if target.may_have_received(message, since_s)
+        }
+
     host = EmbeddedHost(server)
     can_restart = _has_blocking(server, "restart") or host.can_await_restart
     if not can_restart and any(isinstance(each, Restart) for each in history):
@@ -148,17 +156,18 @@ def _of_server(server: Any, history: History) -> Subject:
             raise ValueError(f"check_history needs an empty server; {advice}")
         model = Model(release=release_of(server.client().status().version))
     except ClientError as error:
-        if host.failed_since(start_s):
+        if host.failures_since(start_s):
             error.add_note("The test has injected this error into the check's setup.")
         raise
     canceled_before = host.totals("_canceled_total")
+    target = remote.Remote(host, pauses_s=partial(host.compaction_pauses_s, model))
     return Subject(
-        remote.Remote(host, pauses_s=partial(host.compaction_pauses_s, model)),
+        target,
         model,
         host.reset_advice,
         list_leases,
         host.lease_time_s,
-        host.failed_since,
+        failed_since,
         auth_record_sizes,
         lambda: host.totals("_canceled_total") != canceled_before,
         partial(host.totals, "_reset_total"),

@@ -37,6 +37,11 @@ class AsyncCallable:
         pass
 
 
+class Awaitable:
+    def __await__(self):
+        yield
+
+
 class Timer(ContextDecorator):
     def __init__(self, position):
         pass
@@ -57,6 +62,7 @@ REJECTED_AFTER_A_CALL = {
     "coroutine": lambda position: coroutine(position),
     "generator": lambda position: (each for each in range(position)),
     "async generator": lambda position: async_generator(position),
+    "awaitable": lambda position: Awaitable(),
     "@contextmanager": contextmanager(generator),
     "@asynccontextmanager": asynccontextmanager(async_generator),
 }
@@ -89,6 +95,15 @@ def test_function_that_returns_its_work_is_rejected(name):
 def test_function_that_runs_is_accepted(name):
     assert check_function("after", ACCEPTED[name]) is None
     assert check_result("after", ACCEPTED[name](0)) is None
+
+
+def test_task_is_accepted_because_it_runs_by_itself():
+    async def main():
+        task = asyncio.create_task(coroutine(0))
+        check_result("after", task)
+        return await task
+
+    assert asyncio.run(main()) is None
 
 
 def test_caller_that_iterates_accepts_only_plain_generators():

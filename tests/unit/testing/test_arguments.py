@@ -140,6 +140,9 @@ def test_wrapper_whose_restart_would_not_run_is_rejected(async_server):
     [
         lambda etcd: nullcontext(SimpleNamespace(client=etcd.client)),
         lambda etcd: nullcontext(type("Namespace", (), {"client": etcd.client})),
+        lambda etcd: nullcontext(
+            SimpleNamespace(client=lambda: etcd.client(), _options={"own": 1})
+        ),
         lambda etcd: nullcontext(Mock(wraps=etcd)),
         lambda etcd: etcd.second_endpoint(),
     ],

@@ -3,17 +3,19 @@
 import os
 import signal
 from contextlib import nullcontext
-from functools import partial
+from random import Random
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 import miniet
+from miniet.backend.batch_tx import BatchTx
 from miniet.client import ClientError
 from miniet.mvcc import Store
 from miniet.server.rpc.rpc_errors import STATUSES, CallError, Code
 from miniet.server.services.kv import KvService
-from miniet.testing import check_history, remote, targets
+from miniet.testing import Model, check_history, remote, targets
 from miniet.testing.api import (
     Compact,
     DeleteRange,
@@ -25,9 +27,11 @@ from miniet.testing.api import (
     ReadEvents,
     Restart,
     Revoke,
-    Txn,
     Watch,
 )
+from miniet.testing.generator import random_history
+from miniet.testing.outages import eventually
+from miniet.testing.space import compaction_batches
 from tests.conformance.disturbed_histories import running
 from tests.unit.testing.test_handwritten import once
 
@@ -121,6 +125,26 @@ def test_server_that_returns_internal_by_itself_is_a_violation(monkeypatch):
             check_history([PUT, DeleteRange("a")], etcd, after=after)
 
 
+@pytest.mark.parametrize("wrong", ["response", "error"])
+def test_error_injected_into_another_client_does_not_hide_a_bug(monkeypatch, wrong):
+    call, history = remote.Remote._call, [PUT, DeleteRange("a", prev_kv=True)]
+
+    def call_beside_a_failing_client(self, request):
+        with pytest.raises(ClientError):
+            etcd.client().delete("other")
+        return call(self, DeleteRange("a") if request == history[-1] else request)
+
+    if wrong == "error":
+        fail_by_itself(monkeypatch, Code.INTERNAL, "a bug")
+    monkeypatch.setattr(remote.Remote, "_call", call_beside_a_failing_client)
+    with (
+        miniet.Server() as etcd,
+        etcd.failing("DeleteRange", "INTERNAL", key="other"),
+        pytest.raises(AssertionError, match="Violated: Writes"),
+    ):
+        check_history(history, etcd)
+
+
 def test_right_error_text_with_a_wrong_code_is_a_violation(monkeypatch):
     text = "etcdserver: mvcc: required revision has been compacted"
     fail_by_itself(monkeypatch, Code.UNKNOWN, text)
@@ -149,6 +173,13 @@ def test_after_may_close_the_node_after_the_last_request():
 def test_reset_during_an_outage_is_blamed_on_the_test(etcd):
     with pytest.raises(ValueError, match="has been reset"):
         check_history(WITH_OUTAGE, etcd, outage=as_outage(etcd.reset))
+
+
+def test_reset_of_an_empty_server_does_not_hide_a_later_bug(monkeypatch):
+    fail_by_itself(monkeypatch, Code.INTERNAL, "a bug")
+    history = [Range("a"), PUT, DeleteRange("a")]
+    with miniet.Server() as etcd, pytest.raises(AssertionError, match="a bug"):
+        check_history(history, etcd, after=once(0, etcd.reset))
 
 
 def test_restart_that_loses_the_data_is_a_violation(etcd):
@@ -190,7 +221,7 @@ def test_killed_member_is_not_a_violation():
 @pytest.mark.parametrize("kind", ["cluster", "member"])
 def test_member_that_dies_during_a_request_is_a_violation(kind, monkeypatch):
     def crash(self, request):
-        client = server.client()
+        client = self._host.client()
         os.kill(getattr(server, "leader", server).pid, signal.SIGKILL)
         return client.put("a")
 
@@ -200,6 +231,18 @@ def test_member_that_dies_during_a_request_is_a_violation(kind, monkeypatch):
         pytest.raises(AssertionError, match="Violated: The server keeps running"),
     ):
         check_history([PUT], server)
+
+
+@pytest.mark.extended
+def test_dead_follower_is_not_blamed_for_an_error_of_the_leader(etcd_cluster_factory):
+    cluster = etcd_cluster_factory(3)
+    follower = next(each for each in cluster.members if each is not cluster.leader)
+    os.kill(follower.pid, signal.SIGKILL)
+    with (
+        cluster.leader.failing("Put", "INTERNAL"),
+        pytest.raises(ValueError, match="injected"),
+    ):
+        check_history([PUT], cluster)
 
 
 # ---- the server's state
@@ -239,18 +282,17 @@ def test_watch_logs_in_again_after_a_restart(etcd_factory):
 # ---- slow compactions
 
 LARGE = Put("a", b"1".zfill(100_000))
-# The 500 later keys raise the bound on the pauses to 25 s, far above the 0.5 s needed.
-SLOW_HISTORY = [
-    *(Compact(1), *[LARGE] * 10),
-    *(Txn((), [Put(f"k{n}/{m}") for m in range(100)]) for n in range(5)),
-    *(Compact(11), MeasureSpace()),
-]
+SLOW_HISTORY = [*[LARGE] * 10, Compact(11), MeasureSpace()]
 
 
 @pytest.fixture
 def impatient(monkeypatch):
-    """Give a compaction 20 ms instead of 10 s, in addition to its pauses."""
-    monkeypatch.setattr(remote, "Remote", partial(remote.Remote, silence_s=0.01))
+    """Give a compaction 20 ms instead of 10 s, and 40 times its pauses as a margin."""
+
+    def create(host, pauses_s, kind=remote.Remote):
+        return kind(host, silence_s=0.01, pauses_s=lambda: 40 * pauses_s())
+
+    monkeypatch.setattr(remote, "Remote", create)
 
 
 def paced(kind, interval_s):
@@ -266,6 +308,19 @@ def test_check_waits_for_a_compaction_that_the_flags_slow_down(impatient, kind):
     with paced(kind, 0.05) as (server, _):
         check_history(SLOW_HISTORY, server)
         assert server.client().status().dbSize < 300_000
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_bound_on_the_pauses_is_close_to_their_number(seed):
+    history = random_history(Random(seed), 30, restarts=False)
+    model = Model()
+    for request in history:
+        model.apply(request)
+    with paced("server", 0.0001) as (etcd, _):
+        check_history(history, etcd)
+        assert eventually(lambda: not etcd.statistics().store.compaction_count)
+        pause_count = etcd._server._driver._pauses_begun
+    assert pause_count <= compaction_batches(model, 1) <= 2 * pause_count + 10
 
 
 def test_compaction_that_the_flags_make_too_slow_is_inconclusive(impatient):
@@ -294,3 +349,10 @@ def test_compaction_that_never_finishes_is_a_violation(impatient, monkeypatch, f
         pytest.raises(AssertionError, match="Violated: Compaction and defrag"),
     ):
         check_history(SLOW_HISTORY, etcd)
+
+
+@pytest.mark.patching
+def test_leak_is_a_violation_behind_a_spy(impatient, monkeypatch):
+    monkeypatch.setattr(BatchTx, "delete", lambda *_: None)
+    with miniet.Server() as etcd, pytest.raises(AssertionError, match="Violated: Comp"):
+        check_history(SLOW_HISTORY, Mock(wraps=etcd))

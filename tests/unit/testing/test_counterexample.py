@@ -67,6 +67,11 @@ def test_abbreviated_responses_show_where_they_differ(position):
     assert changed[context] in text.partition("Actual:")[2]
 
 
+def test_txn_with_many_short_values_stays_a_command():
+    [command] = commands([Txn((), [Put(f"key/{n:040}", "value") for n in range(128)])])
+    assert f"\n    {command}\n" in counterexample_text("", [command], [], [])
+
+
 def test_whole_counterexample_abbreviates_nothing():
     value = OTHER["plain"].decode()
     lines = commands([Put("a", value)])
