@@ -10,7 +10,6 @@ the server. The history must pass, or fail with an error that names that cause.
 import asyncio
 import re
 import sys
-import threading
 from contextlib import ExitStack, contextmanager, nullcontext
 from inspect import isawaitable
 from random import Random
@@ -23,6 +22,7 @@ from miniet.testing import check_history
 from miniet.testing.api import Grant, MeasureSpace, Restart, StreamRequest
 from miniet.testing.generator import random_history
 from tests.conformance.edge_histories import score
+from tests.integration.embedded.modes import running_loop
 
 KINDS = ["node", "server", "process", "async", "cluster", "member"]
 METHODS = [None, "Put", "Range", "Txn", "DeleteRange", "Compact", "Watch", "HashKV"]
@@ -64,26 +64,10 @@ class Controls:
 
 
 @contextmanager
-def background_loop():
-    loop = asyncio.new_event_loop()
-    thread = threading.Thread(target=loop.run_forever)
-    thread.start()
-    try:
-        yield loop
-    finally:
-        asyncio.run_coroutine_threadsafe(
-            loop.shutdown_default_executor(), loop
-        ).result()
-        loop.call_soon_threadsafe(loop.stop)
-        thread.join()
-        loop.close()
-
-
-@contextmanager
 def running(kind, **settings):
     """Start a server of one of `KINDS`; yield it with its `Controls`."""
     with ExitStack() as blocks:
-        loop = blocks.enter_context(background_loop()) if kind == "async" else None
+        loop = blocks.enter_context(running_loop()) if kind == "async" else None
         controls = Controls(blocks, loop)
         if kind == "node":
             server = miniet.ToyNode(emulate=settings.get("emulate"))

@@ -56,7 +56,7 @@ def started(mode, **settings):
             member.advance = cluster.advance
             yield member, cluster.reset
     elif mode == "async":
-        with _running_loop() as loop:
+        with running_loop() as loop:
             server = Blocking(miniet.AsyncServer(**settings), loop)
             with server:
                 yield server, server.reset
@@ -70,7 +70,7 @@ def started(mode, **settings):
 
 
 @contextmanager
-def _running_loop():
+def running_loop():
     loop = asyncio.new_event_loop()
     thread = threading.Thread(target=loop.run_forever)
     thread.start()
