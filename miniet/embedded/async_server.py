@@ -5,7 +5,8 @@ import gc
 import threading
 import tracemalloc
 from asyncio.tasks import sleep
-from collections.abc import AsyncIterator, Coroutine, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from concurrent import futures
 from contextlib import (
     AbstractAsyncContextManager,
     AbstractContextManager,
@@ -13,6 +14,7 @@ from contextlib import (
     asynccontextmanager,
     suppress,
 )
+from contextvars import ContextVar
 from datetime import timedelta
 from functools import partial
 from pathlib import Path
@@ -37,7 +39,7 @@ from miniet.embedded.second_endpoint import AsyncSecondEndpoint, proxy
 from miniet.embedded.security import Users
 from miniet.errors import RequestError
 from miniet.memory.tracing import TracingError
-from miniet.server.errors import StartError
+from miniet.server.errors import NotRunningError, StartError
 from miniet.server.node import DataDir, MemberServer
 from miniet.server.settings.config import Config
 from miniet.server.transport.listening import Listening
@@ -46,6 +48,9 @@ if TYPE_CHECKING:
     from miniet.client.etcd import EtcdClient
     from miniet.memory.structures import NodeSizes
     from miniet.trace.memory_trace import Handle, MemoryTrace
+
+_LOOP_POLL_S = 1.0
+_is_in_restart = ContextVar("is_in_restart", default=False)
 
 
 class AsyncServer(MemberServer):
@@ -96,6 +101,7 @@ class AsyncServer(MemberServer):
         self._generation = 0  # rises with each startup and reset
         self._canceled_total = 0  # watchers that `cancel_watches` has canceled
         self._reset_total = 0  # calls of `reset`
+        self._threads_restart: asyncio.Task[None] | None = None  # see `_run_on_loop`
 
     @property
     def url(self) -> str:
@@ -136,6 +142,34 @@ class AsyncServer(MemberServer):
         await self._restart()
         await asyncio.to_thread(self._clients.wait_out_backoff, self.client_urls[0])
 
+    def _run_on_loop(self, restart: Callable[[], Awaitable[object]]) -> None:
+        """From another thread, run a restart on the server's loop and wait for it.
+
+        That thread goes on even if its task is cancelled. So `stop` waits for the
+        restart, which would otherwise start the stopped server again.
+        """
+
+        async def run() -> None:
+            _is_in_restart.set(True)
+            self._threads_restart = asyncio.current_task()
+            await restart()
+
+        loop = self.failed.get_loop()
+        future = asyncio.run_coroutine_threadsafe(run(), loop)
+        while not futures.wait([future], _LOOP_POLL_S).done:
+            if not loop.is_running():
+                raise NotRunningError(
+                    "the server's event loop stopped during a restart"
+                )
+        future.result()
+
+    async def stop(self) -> None:
+        """Stop the server; do nothing if it is not running. See `Server.stop`."""
+        restart = self._threads_restart
+        if restart and not restart.done() and not _is_in_restart.get():
+            await asyncio.wait([restart])
+        await super().stop()
+
     async def advance(self, seconds: float | timedelta) -> None:
         """Move the clock forward and run what is due; see `Server.advance`."""
         self._check_running()
@@ -148,10 +182,6 @@ class AsyncServer(MemberServer):
     def _lease_time_s(self) -> float:
         """Return the seconds on the clock by which the server's leases expire."""
         return self._movable_clock.monotonic_s()
-
-    def _run_on_loop(self, work: Coroutine[Any, Any, object]) -> None:
-        """From another thread, run a coroutine on the server's loop and wait for it."""
-        asyncio.run_coroutine_threadsafe(work, self.failed.get_loop()).result()
 
     def _commit_due(self, advanced_s: float) -> None:
         """Commit the backend if the clock jumped by at least its commit interval."""

@@ -28,6 +28,8 @@ if TYPE_CHECKING:
     from miniet.server.rpc.statistics import ServerStatistics
     from miniet.trace.memory_trace import MemoryTrace
 
+_PROBE_S = 5.0
+
 
 class Controls(ABC):
     """Methods to access one server's data, inject faults and measure its memory."""
@@ -312,8 +314,11 @@ class Controls(ABC):
         self._link().call("_catch_up_one_revision")
 
     def _failure_times(self) -> dict[tuple[str, str], float]:
-        """Return the monotonic time of each injected error, by method and message."""
-        return dict(self._link().call("_failure_times"))
+        """Return the monotonic time of each injected error, by method and message.
+
+        The result is empty if the server does not reply, because it may be stuck.
+        """
+        return dict(self._link().probe(_PROBE_S, "_failure_times") or {})
 
     def drop_connections(self) -> None:
         """Drop all client connections once; open calls fail with UNAVAILABLE."""

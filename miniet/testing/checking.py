@@ -141,6 +141,8 @@ class _Check:
                 release=self._release,
                 other_records=self._other_records,
             )
+        except InjectedError:
+            raise  # it already names its cause
         except InvalidRequestError as error:
             text = f"{error} (history[{self._position}])"
             cause = self._interference.injection(error.request) or state_behind(error)

@@ -48,7 +48,7 @@ class EmbeddedHost:
 
     def restart(self, request: Restart) -> None:
         if self.can_await_restart:
-            self._owner._run_on_loop(self._server.restart())
+            self._owner._run_on_loop(self._server.restart)
         else:
             check_result("server.restart", self._server.restart())
 

@@ -3,7 +3,9 @@
 import asyncio
 import os
 import threading
+from collections.abc import Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from typing import Any
 
 from miniet.embedded.hosting.hosted import HostedServer
@@ -32,6 +34,16 @@ class ThreadLink(ServerLink):
         return self._owner_pid == os.getpid()
 
     def call(self, name: str, /, *arguments: Any, **keywords: Any) -> Any:
+        return self._submit(name, arguments, keywords).result()
+
+    def probe(self, timeout_s: float, name: str, /, *arguments: Any) -> Any:
+        with suppress(NotRunningError, TimeoutError):
+            return self._submit(name, arguments, {}).result(timeout_s)
+        return None
+
+    def _submit(
+        self, name: str, arguments: Sequence[Any], keywords: Mapping[str, Any]
+    ) -> Future[Any]:
         # Check before taking the lock: a forked child may have inherited it in the
         # locked state.
         self._check_open()
@@ -39,8 +51,7 @@ class ThreadLink(ServerLink):
         with self._submitting:
             self._check_open()
             work = self._server.dispatch(name, arguments, keywords, caller)
-            future = asyncio.run_coroutine_threadsafe(work, self._loop)
-        return future.result()
+            return asyncio.run_coroutine_threadsafe(work, self._loop)
 
     def close(self) -> None:
         if self.is_open:

@@ -15,6 +15,7 @@ from miniet.testing import (
     compacted_before_watch,
 )
 from miniet.testing.api import Compact, Grant, OpenWatcher, Put, Restart
+from miniet.testing.embedded_host import EmbeddedHost
 from tests.conformance.disturbed_histories import running
 from tests.unit.common.test_callbacks import (
     REJECTED_AFTER_A_CALL,
@@ -121,6 +122,36 @@ def test_restart_is_performed_on_an_async_server():
             assert await etcd.dump() == {"a": "1"}
 
     asyncio.run(main())
+
+
+def test_stop_waits_for_the_restart_of_an_abandoned_check():
+    class Restarting(miniet.AsyncServer):
+        async def restart(self):
+            await asyncio.create_task(self.stop())
+            is_down.set()
+            await self.start()
+
+    async def main():
+        async with Restarting() as etcd:
+            check = asyncio.create_task(
+                asyncio.to_thread(check_history, [Restart()], etcd)
+            )
+            await is_down.wait()
+        await check
+        assert not etcd.is_running
+
+    is_down = asyncio.Event()
+    asyncio.run(main())
+
+
+def test_restart_gives_up_if_the_event_loop_has_stopped(monkeypatch):
+    monkeypatch.setattr("miniet.embedded.async_server._LOOP_POLL_S", 0)
+    with asyncio.Runner() as runner:
+        runner.run((etcd := miniet.AsyncServer()).start())
+        with pytest.raises(miniet.NotRunningError, match="event loop stopped"):
+            EmbeddedHost(etcd).restart(Restart())
+        runner.run(etcd.stop())
+        assert not etcd.is_running
 
 
 def test_wrapper_whose_restart_would_not_run_is_rejected(async_server):

@@ -2,7 +2,8 @@
 
 import os
 import signal
-from contextlib import nullcontext
+import threading
+from contextlib import ExitStack, nullcontext
 from random import Random
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -12,6 +13,7 @@ import pytest
 import miniet
 from miniet.backend.batch_tx import BatchTx
 from miniet.client import ClientError
+from miniet.embedded import controls as embedded_controls
 from miniet.mvcc import Store
 from miniet.server.rpc.rpc_errors import STATUSES, CallError, Code
 from miniet.server.services.kv import KvService
@@ -106,8 +108,29 @@ def test_write_that_an_injected_error_repeats_is_blamed_on_the_test(etcd_factory
 def test_injected_error_in_the_read_around_after_is_not_taken_for_a_compaction():
     with running("server") as (etcd, controls):
         fail = once(0, lambda: controls.enter(etcd.failing("Range", "OUT_OF_RANGE")))
-        with pytest.raises(ValueError, match="injected an error into Range"):
+        with pytest.raises(ValueError, match="into Range") as raised:
             check_history([PUT, PUT], etcd, after=fail)
+    assert str(raised.value).count("injected") == 1
+
+
+@pytest.mark.patching
+@pytest.mark.parametrize("is_process", [False, True])
+def test_stuck_server_is_inconclusive_and_does_not_block_the_check(
+    monkeypatch, is_process
+):
+    def get_stuck():
+        monkeypatch.setattr(remote, "TIMEOUT_S", 0.05)
+        monkeypatch.setattr(embedded_controls, "_PROBE_S", 0.05)
+        if is_process:
+            os.kill(etcd._run._process.pid, signal.SIGSTOP)  # `stop` resumes it
+        else:
+            etcd._run._loop.call_soon_threadsafe(is_released.wait)
+
+    is_released = threading.Event()
+    with miniet.Server(process=is_process) as etcd, ExitStack() as stack:
+        stack.callback(is_released.set)
+        with pytest.raises(miniet.MinietError, match="no response within"):
+            check_history(WITH_OUTAGE, etcd, outage=as_outage(get_stuck))
 
 
 def test_server_that_returns_internal_by_itself_is_a_violation(monkeypatch):
