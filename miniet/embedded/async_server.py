@@ -102,6 +102,7 @@ class AsyncServer(MemberServer):
         self._canceled_total = 0  # watchers that `cancel_watches` has canceled
         self._reset_total = 0  # calls of `reset`
         self._threads_restart: asyncio.Task[None] | None = None  # see `_run_on_loop`
+        self._is_stop_due = False
 
     @property
     def url(self) -> str:
@@ -151,8 +152,12 @@ class AsyncServer(MemberServer):
 
         async def run() -> None:
             _is_in_restart.set(True)
-            self._threads_restart = asyncio.current_task()
-            await restart()
+            self._threads_restart, self._is_stop_due = asyncio.current_task(), False
+            try:
+                await restart()
+            finally:
+                if self._is_stop_due:
+                    await self.stop()
 
         loop = self.failed.get_loop()
         future = asyncio.run_coroutine_threadsafe(run(), loop)
@@ -167,6 +172,8 @@ class AsyncServer(MemberServer):
         """Stop the server; do nothing if it is not running. See `Server.stop`."""
         restart = self._threads_restart
         if restart and not restart.done() and not _is_in_restart.get():
+            # The restart's task stops the server, because this wait may be cancelled.
+            self._is_stop_due = True
             await asyncio.wait([restart])
         await super().stop()
 

@@ -20,7 +20,7 @@ api                         request and response types
     shrinking                   shortening a failing history
     etcdctl, counterexample     printing a failing history as commands
     known_issues                recognizing etcd's known bugs
-    subjects                    what each kind of server can do in a check
+    arguments, subjects         what each kind of server can do in a check
     checking, interference      `check_history`, and what may disturb it
     caches, outages             `check_cache`, and the outages that it uses
     search, saved               `miniet check compaction` and its JSON

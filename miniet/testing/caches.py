@@ -42,6 +42,7 @@ from miniet.testing.api import (
     Txn,
     TxnAnswer,
 )
+from miniet.testing.arguments import check_outage_arguments
 from miniet.testing.embedded_host import EmbeddedHost
 from miniet.testing.generator import has_default_data, operations_of
 from miniet.testing.model import in_range
@@ -57,7 +58,6 @@ from miniet.testing.outages import (
 )
 from miniet.testing.remote import Remote
 from miniet.testing.responses import describe
-from miniet.testing.subjects import check_outage_arguments
 from miniet.testing.targets import UNUSED_KEY
 from miniet.testing.validation import normalized
 
@@ -125,7 +125,7 @@ def check_cache(
         RuntimeError: the call has blocked the cache's event loop.
     """
     __tracebackhide__ = True
-    check_outage_arguments(server, endpoint)
+    check_outage_arguments(server, endpoint, only_counts=False)
     check_function("read", read, may_yield=True)
     check = _Check(normalized(history), server, endpoint, read, patience(timeout_s))
     try:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from miniet.clock import monotonic, to_seconds
 from miniet.embedded.hosting.process import pause
-from miniet.testing.subjects import check_outage_arguments
+from miniet.testing.arguments import check_outage_arguments
 
 if TYPE_CHECKING:
     from miniet.embedded.results import HeldCalls
@@ -43,7 +43,7 @@ def cannot_resume(
     Raises:
         ValueError: no client watches through `endpoint`.
     """
-    check_outage_arguments(server, endpoint)
+    check_outage_arguments(server, endpoint, only_counts=True)
     wait_for_watcher(server, endpoint, timeout_s)
     with _cut_off(server, endpoint, timeout_s):
         yield
@@ -86,6 +86,7 @@ def compacted_before_watch(
         AssertionError: the client did not watch again.
     """
 
+    check_outage_arguments(server, endpoint, only_counts=False)
     held: HeldCalls
 
     def hold() -> "HeldCalls":

@@ -1,15 +1,14 @@
-"""Decides, before a check starts, what its `server` argument can do.
+"""Decides, before `check_history` starts, what its `server` argument can do.
 
-    Server, a cluster's Member   every check
-    AsyncServer                  `check_history`, on a thread other than its loop's
-    Cluster                      `check_history`, through the current leader
-    ToyNode                      `check_history`, without outages or open watchers
-    any object with `client()`   `check_history`; a `Restart` also needs `restart()`
+    Server, a cluster's Member   everything
+    AsyncServer                  everything, from a thread other than its loop's
+    Cluster                      everything, through the current leader
+    ToyNode                      no outages or open watchers
+    any object with `client()`   a `Restart` only if it also has `restart()`
 
 Anything else raises `TypeError`.
 """
 
-import inspect
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -18,10 +17,10 @@ from typing import Any
 
 from miniet.client.errors import ClientError
 from miniet.clock import monotonic
-from miniet.common.callbacks import is_async
 from miniet.node.toy_node import ToyNode
 from miniet.releases import release_of
 from miniet.testing.api import History, Restart
+from miniet.testing.arguments import has_blocking, shown
 from miniet.testing.model import Model
 from miniet.testing.node_target import NodeTarget, check_playable
 from miniet.testing.properties import Target
@@ -61,47 +60,13 @@ def subject_of(server: Any, history: History, *, has_outage: bool) -> Subject:
     if isinstance(server, ToyNode):
         check_playable(history, has_outage=has_outage)
         return _of_node(server)
-    client = server.client() if _has_blocking(server, "client") else None
+    client = server.client() if has_blocking(server, "client") else None
     if not all(hasattr(client, name) for name in ("call", "range", "status")):
         raise TypeError(
             "server takes a miniet.Server, AsyncServer, Cluster or ToyNode, not "
-            + _shown(server)
+            + shown(server)
         )
     return _of_server(server, history)
-
-
-def check_outage_arguments(server: Any, endpoint: Any) -> None:
-    """Raise `TypeError` unless an outage can use this server and second endpoint."""
-    is_blocking = not is_async(getattr(server, "dump", None))
-    if not (is_blocking and _has_blocking(server, "statistics")):
-        raise TypeError(
-            "server takes a miniet.Server, even in an async test, or a member of a "
-            f"cluster, not {_shown(server)}"
-        )
-    if not _has_blocking(endpoint, "drop_connections"):
-        raise TypeError(
-            f"endpoint must come from server.second_endpoint(), not be {endpoint!r:.80}"
-        )
-
-
-def _has_blocking(value: Any, name: str) -> bool:
-    """Return whether `value` has a method that can be called without `await`."""
-    if isinstance(value, type) and inspect.isfunction(
-        inspect.getattr_static(value, name, None)
-    ):
-        return False  # the method needs an instance
-    method = getattr(value, name, None)
-    return callable(method) and not is_async(method)
-
-
-def _shown(value: object) -> str:
-    if isinstance(value, type):
-        return f"the class {value.__name__}; pass an instance"
-    if isinstance(value, str):
-        return f"the endpoint {value!r:.80}; pass the server that listens there"
-    if hasattr(value, "credentials"):
-        return "a client; pass the server that it connects to"
-    return f"an object of type {type(value).__name__}"
 
 
 def _of_node(node: ToyNode) -> Subject:
@@ -143,7 +108,7 @@ def _of_server(server: Any, history: History) -> Subject:
         }
 
     host = EmbeddedHost(server)
-    can_restart = _has_blocking(server, "restart") or host.can_await_restart
+    can_restart = has_blocking(server, "restart") or host.can_await_restart
     if not can_restart and any(isinstance(each, Restart) for each in history):
         raise TypeError(
             f"the history has a Restart, but {server!r:.80} has no blocking restart(); "

@@ -3,7 +3,7 @@
 import asyncio
 from contextlib import contextmanager, nullcontext, suppress
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -13,6 +13,7 @@ from miniet.testing import (
     check_cache,
     check_history,
     compacted_before_watch,
+    outages,
 )
 from miniet.testing.api import Compact, Grant, OpenWatcher, Put, Restart
 from miniet.testing.embedded_host import EmbeddedHost
@@ -124,23 +125,28 @@ def test_restart_is_performed_on_an_async_server():
     asyncio.run(main())
 
 
-def test_stop_waits_for_the_restart_of_an_abandoned_check():
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_stop_during_the_restart_of_an_abandoned_check_stops_the_server(is_cancelled):
     class Restarting(miniet.AsyncServer):
         async def restart(self):
             await asyncio.create_task(self.stop())
             is_down.set()
+            await may_start.wait()
             await self.start()
 
     async def main():
-        async with Restarting() as etcd:
-            check = asyncio.create_task(
-                asyncio.to_thread(check_history, [Restart()], etcd)
-            )
-            await is_down.wait()
-        await check
-        assert not etcd.is_running
+        await (etcd := Restarting()).start()
+        check = asyncio.create_task(asyncio.to_thread(check_history, [Restart()], etcd))
+        await is_down.wait()
+        stop = asyncio.create_task(etcd.stop())
+        await asyncio.sleep(0)
+        if is_cancelled:
+            stop.cancel()
+        may_start.set()
+        await asyncio.wait([stop, check])
+        assert (check.exception(), etcd.is_running) == (None, False)
 
-    is_down = asyncio.Event()
+    is_down, may_start = asyncio.Event(), asyncio.Event()
     asyncio.run(main())
 
 
@@ -211,10 +217,22 @@ def test_argument_that_is_not_a_server_is_rejected_by_every_check(etcd, text):
 
 
 @pytest.mark.parametrize("kind", [miniet.AsyncServer, miniet.Cluster, miniet.ToyNode])
-def test_outages_reject_a_server_without_blocking_faults(etcd, kind):
-    for call in calls_with_outages(kind(), etcd):
+def test_outages_reject_a_server_without_blocking_faults(kind):
+    for call in calls_with_outages(kind(), None):
         with pytest.raises(TypeError, match=f"of type {kind.__name__}"):
             call()
+
+
+def test_only_cannot_resume_works_on_an_async_server(async_server, etcd):
+    check, resume, compacted = calls_with_outages(async_server, etcd)
+    for call in check, compacted:
+        with pytest.raises(TypeError, match="of type AsyncServer"):
+            call()
+    with (
+        patch.object(outages, "PATIENCE_S", 0),
+        pytest.raises(ValueError, match="nothing"),
+    ):
+        resume()
 
 
 def test_outages_reject_an_endpoint_that_is_not_a_blocking_second_endpoint(etcd):

@@ -1,0 +1,47 @@
+"""Inspects the `server` and `endpoint` arguments, without importing their classes."""
+
+import inspect
+from typing import Any
+
+from miniet.common.callbacks import is_async
+
+
+def check_outage_arguments(server: Any, endpoint: Any, *, only_counts: bool) -> None:
+    """Raise `TypeError` unless an outage can use this server and second endpoint.
+
+    Args:
+        only_counts: the caller needs only `statistics`, which is never async.
+    """
+    has_endpoint = has_blocking(endpoint, "drop_connections")
+    would_await = is_async(getattr(server, "dump", None))
+    is_usable = not would_await or (only_counts and has_endpoint)
+    if not (is_usable and has_blocking(server, "statistics")):
+        raise TypeError(
+            "server takes a miniet.Server, even in an async test, or a member of a "
+            f"cluster, not {shown(server)}"
+        )
+    if not has_endpoint:
+        raise TypeError(
+            f"endpoint must come from server.second_endpoint(), not be {endpoint!r:.80}"
+        )
+
+
+def has_blocking(value: Any, name: str) -> bool:
+    """Return whether `value` has a method that can be called without `await`."""
+    if isinstance(value, type) and inspect.isfunction(
+        inspect.getattr_static(value, name, None)
+    ):
+        return False  # the method needs an instance
+    method = getattr(value, name, None)
+    return callable(method) and not is_async(method)
+
+
+def shown(value: object) -> str:
+    """Describe a wrong `server` argument, with advice for the common mistakes."""
+    if isinstance(value, type):
+        return f"the class {value.__name__}; pass an instance"
+    if isinstance(value, str):
+        return f"the endpoint {value!r:.80}; pass the server that listens there"
+    if hasattr(value, "credentials"):
+        return "a client; pass the server that it connects to"
+    return f"an object of type {type(value).__name__}"
