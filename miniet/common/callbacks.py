@@ -1,4 +1,4 @@
-"""Rejects a user's function whose body would never run.
+"""Rejects async and generator functions where miniet needs a plain callback.
 
 Calling an async function, a generator function or a `@contextmanager` function only
 creates an object. If nothing awaits, iterates or enters that object, the function's

@@ -101,8 +101,10 @@ class AsyncServer(MemberServer):
         self._generation = 0  # rises with each startup and reset
         self._canceled_total = 0  # watchers that `cancel_watches` has canceled
         self._reset_total = 0  # calls of `reset`
-        self._threads_restart: asyncio.Task[None] | None = None  # see `_run_on_loop`
-        self._is_stop_due = False
+        self._restart_task: asyncio.Task[None] | None = (
+            None  # started by another thread
+        )
+        self._is_stop_due = False  # whether `stop` was called during that restart
 
     @property
     def url(self) -> str:
@@ -143,16 +145,16 @@ class AsyncServer(MemberServer):
         await self._restart()
         await asyncio.to_thread(self._clients.wait_out_backoff, self.client_urls[0])
 
-    def _run_on_loop(self, restart: Callable[[], Awaitable[object]]) -> None:
+    def _restart_from_thread(self, restart: Callable[[], Awaitable[object]]) -> None:
         """From another thread, run a restart on the server's loop and wait for it.
 
-        That thread goes on even if its task is cancelled. So `stop` waits for the
-        restart, which would otherwise start the stopped server again.
+        Cancelling `asyncio.to_thread` does not end the thread, so the test may call
+        `stop` during this restart. The server then stops when the restart has finished.
         """
 
         async def run() -> None:
             _is_in_restart.set(True)
-            self._threads_restart, self._is_stop_due = asyncio.current_task(), False
+            self._restart_task, self._is_stop_due = asyncio.current_task(), False
             try:
                 await restart()
             finally:
@@ -170,7 +172,7 @@ class AsyncServer(MemberServer):
 
     async def stop(self) -> None:
         """Stop the server; do nothing if it is not running. See `Server.stop`."""
-        restart = self._threads_restart
+        restart = self._restart_task
         if restart and not restart.done() and not _is_in_restart.get():
             # The restart's task stops the server, because this wait may be cancelled.
             self._is_stop_due = True

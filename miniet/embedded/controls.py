@@ -314,9 +314,10 @@ class Controls(ABC):
         self._link().call("_catch_up_one_revision")
 
     def _failure_times(self) -> dict[tuple[str, str], float]:
-        """Return the monotonic time of each injected error, by method and message.
+        """Return when `failing` or `losing_responses` last failed a call.
 
-        The result is empty if the server does not reply, because it may be stuck.
+        The keys are a gRPC method and an error message, and the values are times from
+        `monotonic`. The result is empty if the server is stuck and does not reply.
         """
         return dict(self._link().probe(_PROBE_S, "_failure_times") or {})
 

@@ -37,7 +37,7 @@ def has_blocking(value: Any, name: str) -> bool:
 
 
 def shown(value: object) -> str:
-    """Describe a wrong `server` argument, with advice for the common mistakes."""
+    """Return the end of an error message: what was passed, and what to pass."""
     if isinstance(value, type):
         return f"the class {value.__name__}; pass an instance"
     if isinstance(value, str):

@@ -101,7 +101,7 @@ def _short_lines(lines: Sequence[str], others: Sequence[str]) -> list[str]:
 
 
 def _equal_count(first: Sequence[str], second: Sequence[str]) -> int:
-    """Return the length of the common prefix."""
+    """Return how many lines or characters are equal before the first difference."""
     pairs = zip(first, second, strict=False)
     return sum(1 for _ in takewhile(lambda pair: pair[0] == pair[1], pairs))
 

@@ -15,7 +15,8 @@ from miniet.testing.model import Model
 from miniet.testing.space import compaction_batches
 
 EXIT_S = 1.0
-"""How long to wait for a crashing server to exit after its connections close."""
+"""After a failed request, how long to wait for the server's process to exit. A crashing
+server closes its connections a moment before it exits."""
 
 
 class EmbeddedHost:
@@ -44,11 +45,11 @@ class EmbeddedHost:
     def can_await_restart(self) -> bool:
         """Whether `restart` is async, and can run on the server's event loop."""
         restart = getattr(self._server, "restart", None)
-        return is_async(restart) and hasattr(self._owner, "_run_on_loop")
+        return is_async(restart) and hasattr(self._owner, "_restart_from_thread")
 
     def restart(self, request: Restart) -> None:
         if self.can_await_restart:
-            self._owner._run_on_loop(self._server.restart)
+            self._owner._restart_from_thread(self._server.restart)
         else:
             check_result("server.restart", self._server.restart())
 
@@ -102,7 +103,10 @@ class EmbeddedHost:
         return failures
 
     def compaction_pauses_s(self, model: Model) -> float:
-        """Return how long the server's flags may pause the model's compactions."""
+        """Return the most seconds that the server sleeps between compaction batches.
+
+        This is the total for all compactions of the history that `model` has applied.
+        """
         if isinstance(first := self._members[0], Member):
             config = first._compaction_config()
         elif self._options:

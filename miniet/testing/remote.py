@@ -30,7 +30,7 @@ from miniet.testing.api import (
     WatchAnswer,
     WatchEvent,
 )
-from miniet.testing.embedded_host import EmbeddedHost as EmbeddedHost
+from miniet.testing.embedded_host import EmbeddedHost as EmbeddedHost  # its old path
 from miniet.testing.properties import (
     CrashError,
     SlowCompactionError,
@@ -154,7 +154,10 @@ class Remote:
         return _Stream(self, self._host.client(), self._silence_s)
 
     def may_have_received(self, message: str, since_s: float) -> bool:
-        """Return whether a call since a monotonic time may have got this error."""
+        """Return whether one of this object's calls may have failed with `message`.
+
+        Only failures after `since_s`, a time from `monotonic`, count.
+        """
         if message.endswith(STALE_TOKEN) and self._host.client().credentials.user:
             return True  # the client retries after such an error, which hides it
         time_s, details = self._last_error

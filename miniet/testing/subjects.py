@@ -71,8 +71,8 @@ def subject_of(server: Any, history: History, *, has_outage: bool) -> Subject:
 
 def _of_node(node: ToyNode) -> Subject:
     advice = "create a new one"
-    # Reject existing leases too: a node numbers its leases from 1, so their IDs would
-    # clash with the history's.
+    # The node must have no leases either. It assigns lease IDs from 1 upward, and
+    # histories grant leases with the same small IDs.
     if not is_empty(node) or len(node.lessor):
         raise ValueError(f"check_history needs an empty toy node; {advice}")
     return Subject(

@@ -10,7 +10,7 @@ from miniet.testing.api import OpenWatcher, Put, Restart, Watch
 from tests.conformance.disturbed_histories import KINDS, verdicts
 from tests.conformance.edge_histories import is_fault
 from tests.support.binaries import find_binary
-from tests.unit.testing.test_blame import SLOW_HISTORY, USERS, impatient  # noqa: F401
+from tests.unit.testing.test_blame import SLOW_HISTORY, USERS, shorten_the_wait
 
 
 def require_right_blame(kind, seeds):
@@ -63,9 +63,9 @@ def test_invalid_token_of_a_real_etcd_is_named(release):
 
 
 @pytest.mark.etcd
-@pytest.mark.usefixtures("impatient")
 @pytest.mark.parametrize("release", ["3.5", "3.6", "3.7"])
-def test_check_waits_for_the_slow_compaction_of_a_real_etcd(release):
+def test_check_waits_for_the_slow_compaction_of_a_real_etcd(monkeypatch, release):
+    shorten_the_wait(monkeypatch)
     flags = {"compaction_batch_limit": 1, "compaction_sleep_interval_s": 0.05}
     with real_etcd(release, **flags) as etcd:
         check_history(SLOW_HISTORY, etcd)

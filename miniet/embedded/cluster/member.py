@@ -382,8 +382,11 @@ class Member(Controls):
         from miniet.server.settings.command_line import read_config
 
         pattern = r"(compaction-(?:batch-limit|sleep-interval))[= ](\S+)"
-        variables = [f"{name}={value}" for name, value in self._environment.items()]
-        text = " ".join([*variables, *self._command]).lower().replace("_", "-")
+        variables = [
+            f"{name.lower().replace('_', '-')}={value}"
+            for name, value in self._environment.items()
+        ]
+        text = " ".join([*variables, *self._command])
         return read_config([*dict(re.findall(pattern, text)).items()], {})[0]
 
     def _link(self) -> Link:

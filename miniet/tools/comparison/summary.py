@@ -67,7 +67,8 @@ class Summary:
         """Return whether to explain a row before `top`, the row that grew most."""
         if top == GARBAGE and not self._garbage_cause():
             return True  # ordinary garbage is only a result of the other row's growth
-        # A row that stays large matters more than a similar peak that was freed.
+        # Prefer memory that is still held at the end to a peak that was freed. This row
+        # must end higher than `top`, by over three quarters of the growth of `top`.
         return self._remaining(name) > self._remaining(top) + self._growth(top) * 3 / 4
 
     def _row(self, name: str) -> list[int]:

@@ -310,6 +310,10 @@ SLOW_HISTORY = [*[LARGE] * 10, Compact(11), MeasureSpace()]
 
 @pytest.fixture
 def impatient(monkeypatch):
+    shorten_the_wait(monkeypatch)
+
+
+def shorten_the_wait(monkeypatch):
     """Give a compaction 20 ms instead of 10 s, and 40 times its pauses as a margin."""
 
     def create(host, pauses_s, kind=remote.Remote):
@@ -344,6 +348,18 @@ def test_bound_on_the_pauses_is_close_to_their_number(seed):
         assert eventually(lambda: not etcd.statistics().store.compaction_count)
         pause_count = etcd._server._driver._pauses_begun
     assert pause_count <= compaction_batches(model, 1) <= 2 * pause_count + 10
+
+
+@pytest.mark.extended
+def test_members_compaction_flags_are_read_as_etcd_reads_them(etcd_cluster_factory):
+    cluster = etcd_cluster_factory(
+        1,
+        flags=["--experimental-compaction-batch-limit", "2_000"],
+        environment={"ETCD_COMPACTION_SLEEP_INTERVAL": "1m"},
+    )
+    config = cluster.leader._compaction_config()
+    assert config.compaction_batch_limit == 2000
+    assert config.compaction_sleep_interval_s == 60
 
 
 def test_compaction_that_the_flags_make_too_slow_is_inconclusive(impatient):
