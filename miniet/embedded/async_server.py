@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     from miniet.trace.memory_trace import Handle, MemoryTrace
 
 _LOOP_POLL_S = 1.0
+_RESTART_WAIT_S = 5.0
 _is_in_restart = ContextVar("is_in_restart", default=False)
 
 
@@ -159,7 +160,7 @@ class AsyncServer(MemberServer):
                 await restart()
             finally:
                 if self._is_stop_due:
-                    await self.stop()
+                    await MemberServer.stop(self)
 
         loop = self.failed.get_loop()
         future = asyncio.run_coroutine_threadsafe(run(), loop)
@@ -175,8 +176,11 @@ class AsyncServer(MemberServer):
         restart = self._restart_task
         if restart and not restart.done() and not _is_in_restart.get():
             # The restart's task stops the server, because this wait may be cancelled.
+            # The timeout is for a subclass that holds a lock which the restart needs.
             self._is_stop_due = True
-            await asyncio.wait([restart])
+            await asyncio.wait([restart], timeout=_RESTART_WAIT_S)
+            if not restart.done():
+                return
         await super().stop()
 
     async def advance(self, seconds: float | timedelta) -> None:

@@ -6,15 +6,17 @@ from typing import Any
 from miniet.common.callbacks import is_async
 
 
-def check_outage_arguments(server: Any, endpoint: Any, *, only_counts: bool) -> None:
+def check_outage_arguments(
+    server: Any, endpoint: Any, *, reads_keys: bool = False
+) -> None:
     """Raise `TypeError` unless an outage can use this server and second endpoint.
 
     Args:
-        only_counts: the caller needs only `statistics`, which is never async.
+        reads_keys: the caller also needs a blocking `dump`, which `AsyncServer` lacks.
     """
     has_endpoint = has_blocking(endpoint, "drop_connections")
     would_await = is_async(getattr(server, "dump", None))
-    is_usable = not would_await or (only_counts and has_endpoint)
+    is_usable = not would_await or (has_endpoint and not reads_keys)
     if not (is_usable and has_blocking(server, "statistics")):
         raise TypeError(
             "server takes a miniet.Server, even in an async test, or a member of a "

@@ -125,7 +125,7 @@ def check_cache(
         RuntimeError: the call has blocked the cache's event loop.
     """
     __tracebackhide__ = True
-    check_outage_arguments(server, endpoint, only_counts=False)
+    check_outage_arguments(server, endpoint, reads_keys=True)
     check_function("read", read, may_yield=True)
     check = _Check(normalized(history), server, endpoint, read, patience(timeout_s))
     try:

@@ -43,7 +43,7 @@ def cannot_resume(
     Raises:
         ValueError: no client watches through `endpoint`.
     """
-    check_outage_arguments(server, endpoint, only_counts=True)
+    check_outage_arguments(server, endpoint)
     wait_for_watcher(server, endpoint, timeout_s)
     with _cut_off(server, endpoint, timeout_s):
         yield
@@ -86,7 +86,6 @@ def compacted_before_watch(
         AssertionError: the client did not watch again.
     """
 
-    check_outage_arguments(server, endpoint, only_counts=False)
     held: HeldCalls
 
     def hold() -> "HeldCalls":

@@ -386,8 +386,10 @@ class Member(Controls):
             f"{name.lower().replace('_', '-')}={value}"
             for name, value in self._environment.items()
         ]
-        text = " ".join([*variables, *self._command])
-        return read_config([*dict(re.findall(pattern, text)).items()], {})[0]
+        text = " ".join([*variables, *map(str, self._command)])
+        with suppress(MinietError):  # etcd accepts some values that miniet rejects
+            return read_config([*dict(re.findall(pattern, text)).items()], {})[0]
+        return read_config([], {})[0]
 
     def _link(self) -> Link:
         restore_unloaded()

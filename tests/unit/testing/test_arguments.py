@@ -3,7 +3,7 @@
 import asyncio
 from contextlib import contextmanager, nullcontext, suppress
 from types import SimpleNamespace
-from unittest.mock import Mock, patch
+from unittest.mock import Mock
 
 import pytest
 
@@ -150,6 +150,31 @@ def test_stop_during_the_restart_of_an_abandoned_check_stops_the_server(is_cance
     asyncio.run(main())
 
 
+def test_stop_that_holds_a_lock_does_not_deadlock_with_a_restart(monkeypatch):
+    class Locking(miniet.AsyncServer):
+        async def restart(self):
+            has_begun.set()
+            await has_lock.wait()
+            await super().restart()
+
+        async def stop(self):
+            async with lock:
+                has_lock.set()
+                await super().stop()
+
+    async def main():
+        await (etcd := Locking()).start()
+        check = asyncio.create_task(asyncio.to_thread(check_history, [Restart()], etcd))
+        await has_begun.wait()
+        await etcd.stop()
+        await check
+        assert not etcd.is_running
+
+    monkeypatch.setattr("miniet.embedded.async_server._RESTART_WAIT_S", 0.01)
+    has_begun, has_lock, lock = asyncio.Event(), asyncio.Event(), asyncio.Lock()
+    asyncio.run(main())
+
+
 def test_restart_gives_up_if_the_event_loop_has_stopped(monkeypatch):
     monkeypatch.setattr("miniet.embedded.async_server._LOOP_POLL_S", 0)
     with asyncio.Runner() as runner:
@@ -223,16 +248,16 @@ def test_outages_reject_a_server_without_blocking_faults(kind):
             call()
 
 
-def test_only_cannot_resume_works_on_an_async_server(async_server, etcd):
-    check, resume, compacted = calls_with_outages(async_server, etcd)
-    for call in check, compacted:
-        with pytest.raises(TypeError, match="of type AsyncServer"):
-            call()
-    with (
-        patch.object(outages, "PATIENCE_S", 0),
-        pytest.raises(ValueError, match="nothing"),
-    ):
-        resume()
+def test_outages_accept_an_async_server_with_a_blocking_endpoint(
+    async_server, etcd, monkeypatch
+):
+    monkeypatch.setattr(outages, "PATIENCE_S", 0)
+    check, *blocks = calls_with_outages(async_server, etcd)
+    with pytest.raises(TypeError, match="of type AsyncServer"):
+        check()
+    for enter in blocks:
+        with pytest.raises(ValueError, match="nothing watched"):
+            enter()
 
 
 def test_outages_reject_an_endpoint_that_is_not_a_blocking_second_endpoint(etcd):

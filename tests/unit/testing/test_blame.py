@@ -362,6 +362,12 @@ def test_members_compaction_flags_are_read_as_etcd_reads_them(etcd_cluster_facto
     assert config.compaction_sleep_interval_s == 60
 
 
+def test_flag_that_miniet_cannot_parse_counts_as_the_default(tmp_path):
+    command = [tmp_path / "etcd", "--compaction-batch-limit=-1"]
+    member = miniet.Member("etcd", command, "127.0.0.1:1", tmp_path, {}, 0, bool)
+    assert member._compaction_config().compaction_batch_limit == 1000
+
+
 def test_compaction_that_the_flags_make_too_slow_is_inconclusive(impatient):
     with (
         paced("server", 3600) as (etcd, _),
