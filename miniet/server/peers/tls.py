@@ -73,6 +73,7 @@ def peer_tls_of(config: Config, data_dir: Path) -> PeerTls | None:
             data_dir / "fixtures" / "peer",
             config.listen_peer_urls,
             config.self_signed_cert_validity_years,
+            "--peer-auto-tls",
         )
     for url in config.listen_peer_urls:
         if url.startswith("https:") and not (cert and key):
@@ -89,6 +90,7 @@ def peer_tls_of(config: Config, data_dir: Path) -> PeerTls | None:
         trusted_ca_file=config.peer_trusted_ca_file,
         client_cert_auth=config.peer_client_cert_auth,
         crl_file=config.peer_crl_file,
+        crl_flag="--peer-crl-file",
         client_hostnames=split_names(config.peer_cert_allowed_hostname),
         client_common_names=split_names(config.peer_cert_allowed_cn),
         suites=openssl_suites(config.cipher_suites),

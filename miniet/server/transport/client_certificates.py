@@ -46,6 +46,7 @@ class ClientCheck:
         common_names: the subject's common name (CN) must be one of these; empty allows
             any.
         crl: the revocation list, PEM or DER; empty: nothing is revoked.
+        crl_flag: the flag that set the revocation list, for the error message.
     Raises:
         ConfigError: `cryptography` is missing.
         ValueError: `crl` is not a revocation list.
@@ -53,13 +54,17 @@ class ClientCheck:
     """
 
     def __init__(
-        self, hostnames: Sequence[str], crl: bytes, common_names: Sequence[str] = ()
+        self,
+        hostnames: Sequence[str],
+        crl: bytes,
+        common_names: Sequence[str] = (),
+        crl_flag: str = "--client-crl-file",
     ) -> None:
         self._hostnames = hostnames
         self._common_names = common_names
         self._revoked: frozenset[int] = frozenset()
         if crl:
-            self._x509 = import_x509("--client-crl-file")
+            self._x509 = import_x509(crl_flag)
             is_pem = crl.lstrip().startswith(b"-----BEGIN")
             load = "load_pem_x509_crl" if is_pem else "load_der_x509_crl"
             revoked = getattr(self._x509, load)(crl)

@@ -34,12 +34,13 @@ def with_own_certificate(config: Config, data_dir: Path) -> Config:
 
 
 def own_certificate(
-    directory: Path, urls: Iterable[str], validity_years: int
+    directory: Path, urls: Iterable[str], validity_years: int, flag: str = "--auto-tls"
 ) -> tuple[str, str]:
     """Return the paths of a certificate and its key, generating them if missing.
 
     Args:
         urls: the certificate covers the hosts of these URLs.
+        flag: the flag that requested the certificate, for the error message.
     Raises:
         ConfigError: `cryptography` is missing.
         OSError: a file cannot be written.
@@ -48,7 +49,7 @@ def own_certificate(
     """
     cert, key = directory / "cert.pem", directory / "key.pem"
     if not (cert.exists() and key.exists()):
-        x509 = import_x509("--auto-tls")
+        x509 = import_x509(flag)
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         hosts = sorted({urlsplit(url).hostname or "" for url in urls})
         certificate, private = _make(x509, hosts, validity_years)

@@ -38,7 +38,7 @@ class Tls:
 
     trusted_ca_file: the CA that signs client certificates. If it is empty and
         `client_cert_auth` is set, the system's CAs are used.
-    crl_file, client_hostnames, client_common_names: see `ClientCheck`.
+    crl_file, crl_flag, client_hostnames, client_common_names: see `ClientCheck`.
     suites: OpenSSL's names of the cipher suites for TLS 1.2; empty: the defaults.
     versions: the oldest and the newest version of TLS.
     checks_address: a client's certificate must match its address; see `check_address`.
@@ -49,6 +49,7 @@ class Tls:
     trusted_ca_file: str = ""
     client_cert_auth: bool = False
     crl_file: str = ""
+    crl_flag: str = "--client-crl-file"
     client_hostnames: Sequence[str] = ()
     client_common_names: Sequence[str] = ()
     suites: Sequence[str] = ()
@@ -157,7 +158,9 @@ class Tls:
     def _client_check(self) -> ClientCheck:
         crl = Path(self.crl_file).read_bytes() if self.crl_file else b""
         try:
-            return ClientCheck(self.client_hostnames, crl, self.client_common_names)
+            return ClientCheck(
+                self.client_hostnames, crl, self.client_common_names, self.crl_flag
+            )
         except ValueError as error:
             raise OSError(
                 f"{self.crl_file} is not a revocation list; pass a PEM or DER CRL"

@@ -5,6 +5,7 @@ import shutil
 import socket
 import ssl
 import subprocess
+import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,8 @@ from miniet.server.node import NEW_EVENT_LOOP
 from miniet.server.peers.client import connect, request
 from miniet.server.peers.tls import PeerTls, peer_tls_of
 from miniet.server.settings.config import Config
+from miniet.server.transport import tls as transport_tls
+from miniet.server.transport.own_certificate import with_own_certificate
 from tests.support.raft_member import wait_until
 from tests.support.tls_files import Files
 from tests.unit.server.peers.listeners import pair
@@ -179,3 +182,30 @@ def test_cancelling_a_dial_just_as_its_tls_handshake_ends_logs_nothing(files, ca
     ):
         runner.run(dial(listener.getsockname()[1]))
     assert not caplog.messages
+
+
+@pytest.mark.parametrize(
+    "flag", ["--auto-tls", "--peer-auto-tls", "--client-crl-file", "--peer-crl-file"]
+)
+def test_missing_cryptography_error_names_the_flag_that_needs_it(
+    files, monkeypatch, flag
+):
+    cert, key = files.issue("member", "127.0.0.1")
+    client = Config(
+        listen_client_urls=("https://127.0.0.1:0",),
+        cert_file=cert,
+        key_file=key,
+        client_crl_file=files.ca,
+    )
+    peer = Config(peer_cert_file=cert, peer_key_file=key, peer_crl_file=files.ca)
+    load = {
+        "--auto-tls": lambda: with_own_certificate(Config(), files.directory),
+        "--peer-auto-tls": lambda: peer_tls_of(
+            Config(peer_auto_tls=True), files.directory
+        ),
+        "--client-crl-file": lambda: transport_tls.tls_of(client),
+        "--peer-crl-file": lambda: peer_tls_of(peer, files.directory),
+    }[flag]
+    monkeypatch.setitem(sys.modules, "cryptography", None)
+    with pytest.raises(ConfigError, match=f"^{flag} needs the cryptography package"):
+        load()
