@@ -142,7 +142,7 @@ class MemberFacts(Traffic):
         """
         go, stated = self.capture.go, self.setting("GOGC")
         if stated or go is None:
-            return 0 if go_integer(stated) == 0 else parse_gogc(stated)
+            return parse_gogc(stated)
         collections = self.sample.get(COLLECTIONS)
         peak = go.heap_in_use_bytes + go.heap_idle_bytes
         if go.next_gc_bytes >= _OFF or (collections == 0 and peak > NOISE_BYTES):

@@ -94,7 +94,7 @@ class GoModel:
         debug = dict(setting.partition("=")[::2] for setting in settings)
         return cls(
             profile,
-            gogc=parse_gogc(flags.get("GOGC", "")) or 100,
+            gogc=modeled_gogc(flags),
             madvdontneed=go_integer(debug.get("madvdontneed", "")),
             peer_count=peer_count,
             snapshot_count=go_integer(flags.get("snapshot-count", "")) or None,
@@ -205,8 +205,19 @@ def parse_gogc(text: str) -> int | None:
     Go's metrics report `off` as -1 in an unsigned integer. GOGC is a 32-bit number, so
     a larger value also means off.
     """
-    number = go_integer(text) or 100
-    return None if text == "off" or not 0 < number < 1 << 31 else number
+    number = go_integer(text)
+    if number is None:
+        return None if text == "off" else 100
+    return number if 0 <= number < 1 << 31 else None
+
+
+def modeled_gogc(flags: Mapping[str, str]) -> int:
+    """Return the GOGC in a capture's `flags`, or 100 if it is off.
+
+    Without garbage collection the heap has no bound, so there is nothing to model.
+    """
+    gogc = parse_gogc(flags.get("GOGC", ""))
+    return 100 if gogc is None else gogc
 
 
 def parse_go_limit(text: str) -> int | None:

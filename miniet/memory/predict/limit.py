@@ -21,7 +21,7 @@ from functools import cached_property
 
 from miniet.memory.counts import Counts
 from miniet.memory.predict import calibration as fitted
-from miniet.memory.predict.go_model import GoModel, parse_gogc
+from miniet.memory.predict.go_model import GoModel, modeled_gogc
 from miniet.memory.predict.planned_member import payload_bytes
 from miniet.memory.predict.process import stacks
 from miniet.memory.predict.profiles import Profile
@@ -416,11 +416,8 @@ class _Member:
 
     @property
     def _heap_factor(self) -> float:
-        """Ratio of heap goal to live heap.
-
-        With GOGC=off no limit is enough, so the default GOGC is assumed.
-        """
-        return 1 + (parse_gogc(self.flags.get("GOGC", "")) or 100) / 100
+        """Ratio of heap goal to live heap."""
+        return 1 + modeled_gogc(self.flags) / 100
 
     @property
     def _beside_go(self) -> dict[Term, int]:

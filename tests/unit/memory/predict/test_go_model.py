@@ -2,8 +2,10 @@
 
 from dataclasses import replace
 
+import pytest
+
 from miniet.memory.counts import Counts
-from miniet.memory.predict import GoModel, profile_of
+from miniet.memory.predict import GoModel, memory_limit, profile_of
 from miniet.memory.predict.go_model import WIDTH_MAX
 
 MIB = 2**20
@@ -112,3 +114,21 @@ def test_non_numeric_flag_values_fall_back_to_defaults() -> None:
     odd = {"GOGC": "off", "GODEBUG": "madvdontneed", "snapshot-count": ""}
     model = GoModel.of_flags(profile_of("3.5"), odd)
     assert model.step(LOADED) == GoModel(profile_of("3.5")).step(LOADED)
+
+
+@pytest.mark.parametrize(
+    ("text", "gogc"),
+    [("0", 0), ("1", 1), ("", 100), ("x", 100), ("off", 100), ("-1", 100)],
+)
+def test_gogc_of_a_capture_is_modeled_as_that_value(text, gogc):
+    profile, flags = profile_of("3.4"), {"GOGC": text}
+    expected = GoModel(profile, gogc=gogc).step(LOADED)
+    assert GoModel.of_flags(profile, flags).step(LOADED) == expected
+
+
+def test_gogc_0_needs_no_higher_memory_limit_than_gogc_1():
+    zero, one, default = (
+        memory_limit(LOADED, profile_of("3.4"), flags={"GOGC": text}).limit_bytes
+        for text in ("0", "1", "100")
+    )
+    assert 0.95 * one < zero <= one < default
