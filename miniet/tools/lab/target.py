@@ -83,7 +83,6 @@ class Server(Protocol):
     def stop(self) -> None:
         """Stop this member; the other members keep running."""
 
-    @renamed_arguments(profile="emulate")
     def start(self) -> None:
         """Start this member again with its data."""
 

@@ -185,7 +185,12 @@ def _table(variants: Sequence[Variant]) -> Table:
     # miniet reports.
     if ends[0].go is None:
         logs = (end.counts for end in ends)
-        measured = [log.raft_payload_bytes // log.raft_entry_count for log in logs]
+        measured = [
+            log.raft_payload_bytes // log.raft_entry_count
+            if log.raft_entry_count
+            else None
+            for log in logs
+        ]
         method = (
             "miniet's bytes are an entry's data; the prediction for etcd adds a header "
             "and rounds up to Go's size classes."

@@ -71,3 +71,8 @@ def test_table_labels_real_etcds_log_length_as_derived_and_entry_size_as_measure
 def test_missing_prediction_is_a_dash():
     bare = variant("bare", {"0": held(1, 10)}, predicted=False)
     assert column(raft_log.explain([bare]), "bytes per entry, predicted") == ["-"]
+
+
+def test_empty_raft_log_has_no_measured_entry_size():
+    findings = raft_log.explain([life("empty", [held(1, 0)])])
+    assert column(findings, "bytes per entry, measured") == ["not measured"]
