@@ -164,7 +164,8 @@ def _trace(
             raise
     assert trace is not None
     assert status is not None
-    return result_of(trace), status
+    result = result_of(trace)
+    return result.without_exit_marks() if program else result, status
 
 
 def _run(etcd: Server, program: list[str], environment: dict[str, str]) -> int:

@@ -2,12 +2,6 @@
 
 from miniet.common.units import size
 
-RAFT_LOG = "Compaction does not free the raft log"
-"""The start of a sentence; each report continues with what does free it."""
-HISTORY = (
-    "Compaction frees history in the backend and the keyIndex; defragmentation then "
-    "shrinks the file."
-)
 LEASE = "A lease is freed when it expires or is revoked."
 RANGE = "A range holds memory until its response is sent; read less at once."
 

@@ -184,6 +184,7 @@ class Block:
             truncation=truncation_of(self._member.engine.config),
             log_bytes_max=self._member.engine.config.log_bytes_max,
             kept_tombstone_count=self._member.engine.store.kept_tombstone_count,
+            late_close_count=self._counters.late_close_count,
         )
 
     def mark(self, label: str) -> dict[str, int]:

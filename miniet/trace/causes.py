@@ -1,7 +1,7 @@
 """`Causes`: one sentence for each way in which the clients made a server grow."""
 
 from bisect import bisect_left
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import accumulate
 
@@ -23,25 +23,13 @@ _CALL_BYTES, _PAIR_BYTES = 3 * KIB, 50
 """Bytes that miniet holds per request in progress, and per key-value pair that the
 request reads."""
 _NAMES_MAX, _NAMED_SHARE = 3, 0.8
+_TIE_SHARE = 0.9
+"""A key or prefix with this fraction of another's bytes counts as equally large."""
 _RAFT, _LEASES = Component.RAFT.label, Component.LEASE.label
 _WATCHERS, _REQUESTS = Component.WATCH.label, Component.SERVER.label
 _WATCHER_COUNTS = "stream_count", "range_watcher_count", "watcher_key_bytes"
 _TLS_BUFFER_BYTES = 256 * KIB
 """Size of the buffer that asyncio and uvloop allocate for each TLS connection."""
-_REMEDIES = {
-    Component.BACKEND: (
-        "The backend's Python objects are freed when a commit, scan or backup ends."
-    ),
-    Component.LEASE: remedies.LEASE,
-    Component.WATCH: (
-        "Watch events are freed when the client reads them or closes its stream."
-    ),
-    Component.WAL: "The WAL's buffers are freed when their entries are on disk.",
-    Component.ENGINE: "The engine frees a request when it has applied it.",
-    Component.SERVER: (
-        "A request is freed when its response is sent, and a stream when it ends."
-    ),
-}
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,9 +72,37 @@ class Causes:
             "connection": self._connections(),
         }
 
-    def remedy(self, component: Component) -> str:
-        """Describe what frees a component's memory, for growth with no known cause."""
-        return self._log() if component is Component.RAFT else _REMEDIES[component]
+    def raft_log(self) -> str:
+        """Describe the raft log's growth, the keys that caused it, and its bound."""
+        result, usage = self._result, self._usage
+        rise_bytes = result.rises[_RAFT]
+        amount = size(rise_bytes)
+        if result.is_estimated_maximum(_RAFT):
+            amount = f"about {rough_size(rise_bytes)}"
+        is_truncated = result.event_count(TRUNCATION) > 0
+        largest = max(usage.logged, usage.logged_at_peak, key=_total)
+        writers = main_writers(
+            largest if is_truncated else self._entry_sizes(), rise_bytes
+        )
+        sentences = [
+            f"The raft log grew by {'up to ' * is_truncated}{amount}"
+            f"{mostly_from(writers)}.",
+            f"Compaction does not free it: etcd {result.end.sizes.profile} keeps up to "
+            f"{result.truncation.longest:,} entries, so keep requests small.",
+            self._unstored(),
+        ]
+        if result.log_bytes_max:
+            sentences.append(
+                f"This server also truncates it to {size(result.log_bytes_max)} "
+                "(--max-raft-log-bytes, which etcd does not have)."
+            )
+        still_held = main_writers(usage.logged, _total(usage.logged))
+        if is_truncated and usage.logged and not set(writers) & set(still_held):
+            has_older = self._end.raft_first_index <= self._start.raft_last_index
+            writes = "new writes" if has_older else "writes"
+            names = _names(usage.logged)
+            sentences.append(f"After truncation, its {writes} are mostly to {names}.")
+        return " ".join(filter(None, sentences))
 
     def ranges(self) -> Cause | None:
         """Describe the concurrent ranges that would cost etcd the most memory."""
@@ -179,26 +195,22 @@ class Causes:
         is_behind = size_bytes >= 3 * largest_bytes
         return Cause(
             f"Watchers of {names} fell behind: the server queued up to "
-            f"{size(size_bytes)} of events. {_REMEDIES[Component.WATCH]}",
+            f"{size(size_bytes)} of events. Watch events are freed when the client "
+            "reads them or closes its stream.",
             {_WATCHERS: rows[_WATCHERS] * is_behind},
             is_behind and size_bytes >= MIB,
         )
 
-    def _log(self) -> str:
-        result, rule = self._result, self._result.truncation
-        text = (
-            f"{remedies.RAFT_LOG}; etcd {result.end.sizes.profile} "
-            f"truncates it every {rule.interval:,} entries, and keeps the last "
-            f"{rule.catchup_entries:,}. Smaller requests keep it smaller."
-        )
-        if result.log_bytes_max:
-            text += (
-                f" This server also truncates it to {size(result.log_bytes_max)} "
-                "(--max-raft-log-bytes, which etcd does not have)."
-            )
-        if result.event_count(TRUNCATION):
-            text += self._log_holders()
-        return f"{self._unstored()} {text}".strip()
+    def _entry_sizes(self) -> Amounts:
+        """Return the bytes that the writes added to the raft log, by key or prefix.
+
+        They include each entry's own overhead, which outweighs a small value. The
+        writes of a txn share one entry.
+        """
+        written, keyless = self._usage.written, self._usage.keyless_count
+        count = max(self._result.count_growth("raft_last_index") - keyless, 0)
+        each = _sizes(raft_entry_count=count)[_RAFT] / max(_total(written.counts()), 1)
+        return written.amounts() + [(k, round(each * n)) for k, n in written.counts()]
 
     def _unstored(self) -> str:
         """Return a sentence on raft entries that stored nothing; "" if few did so."""
@@ -211,20 +223,6 @@ class Causes:
         if 3 * self._result.count_growth("put_bytes_total") < usage.put_bytes:
             return "Most written bytes were not stored: comparisons or puts failed."
         return ""
-
-    def _log_holders(self) -> str:
-        """Return sentences on which keys' writes fill the raft log after truncation.
-
-        If the log was much larger at its peak, also name the keys that filled it then.
-        """
-        held, peak, text = self._usage.logged, self._usage.logged_at_peak, ""
-        if _total(peak) > 2 * _total(held):
-            text += f" At its peak, it held mostly writes to {_names(peak)}."
-        if held:
-            has_older = self._end.raft_first_index <= self._start.raft_last_index
-            writes = "new writes" if has_older else "writes"
-            text += f" After truncation, its {writes} are mostly to {_names(held)}."
-        return text
 
     def _watchers(self) -> Cause:
         count, left = self._new("watchers"), self._end.watcher_count
@@ -250,7 +248,7 @@ class Causes:
             text += ", most of them without a key"
             if self._rise("attached_key_count") > count:
                 text += f" (the others had many, {names})"
-        remedy = f"{_remaining(left)}. {_REMEDIES[Component.LEASE]}"
+        remedy = f"{_remaining(left)}. {remedies.LEASE}"
         return Cause(
             text + (remedy if left else "; all have expired or were revoked."),
             # Leases explain all growth of this component.
@@ -310,6 +308,33 @@ def _names(amounts: Amounts) -> str:
         if (missing := missing - cells[name].total) <= 0:
             return " and ".join(texts[each] for each in names[:count])
     return f"{texts[names[0]]} and other keys" if names else texts[None]
+
+
+def main_writers(amounts: Amounts, whole_bytes: int) -> list[str]:
+    """Name the fewest keys or prefixes that account for half of `whole_bytes`.
+
+    Equally large ones are named together. The result is empty if that takes more than
+    `_NAMES_MAX` names.
+    """
+    names = choose_names([amounts])
+    cells, texts = divide(names, amounts), labels(names)
+    names.sort(key=lambda name: -cells[name].total)
+    sizes = [cells[name].total for name in names]
+    last = bisect_left([*accumulate(sizes)], whole_bytes / 2)
+    if last == len(names):
+        return []
+    named = [texts[n] for n in names if cells[n].total >= _TIE_SHARE * sizes[last]]
+    return named if len(named) <= _NAMES_MAX else []
+
+
+def mostly_from(writers: Sequence[str]) -> str:
+    """Return a clause that names the `main_writers`; empty if there are none."""
+    return f", mostly from {with_and(writers)}" if writers else ""
+
+
+def with_and(words: Sequence[str]) -> str:
+    """Join words as in a sentence: `a, b and c`."""
+    return " and ".join(filter(None, (", ".join(words[:-1]), words[-1])))
 
 
 def _typical(burst: Burst) -> list[Read]:

@@ -71,6 +71,7 @@ class Counters:
         self._keys_bytes = self.overlapped_bytes = 0
         self._traffic = member.call_metrics.received_bytes_total, 0
         self.events: Mapping[str, int] = self._read_events()
+        self._closed_before_request = self.events[marks.CLOSE]
         self.is_idle, self._is_deleting, self._is_scanning = True, False, False
         self._live_count, self._scanned_count = 0, member.backend.batch_tx.scanned_count
 
@@ -90,6 +91,8 @@ class Counters:
             return self._is_deleting
         if calls.requests_in_flight > 1:
             self.overlapped_bytes += traffic[0] - self._traffic[0]
+        if traffic[0] != self._traffic[0]:
+            self._closed_before_request = self.events[marks.CLOSE]
         self._traffic = traffic
         engine, levels, is_due = self._engine, self._read_levels(), False
         if levels != self._levels:
@@ -108,6 +111,11 @@ class Counters:
             or engine.watch.has_unsynced
         )
         return is_due or self._is_deleting or self._is_scanning
+
+    @property
+    def late_close_count(self) -> int:
+        """The number of watchers that have closed since the last request arrived."""
+        return self.events[marks.CLOSE] - self._closed_before_request
 
     def state(self) -> object:
         """Return a value to compare with an earlier one, to detect server activity.

@@ -17,9 +17,11 @@ NEW_KEYS = "New keys"
 COLUMNS = ("Writes", *SIZES, "Live keys", NEW_KEYS)
 _COSTS = "Written: to the raft log. Sent: to clients. Live and History: in the backend."
 _NET = "Net subtracts deleted older keys: at net 0, the new keys only replaced them."
+_WHOLE_PREFIX = "{}: Sent is for the whole prefix, including keys in other rows."
 _WRITTEN_SHARE_MIN = 0.8
 """A row should have at least as many bytes `Written` as it stores. Below this fraction
 of the stored bytes, assume that some of its writes were counted in another row."""
+_REST = " (rest)"
 _LABEL_LENGTH = 64
 _CONTEXT_LENGTH = 12
 
@@ -42,6 +44,11 @@ class KeyRow:
     new_bytes: int
     """The bytes of `Live` that belong to new keys, assuming that all of the row's keys
     have the same size."""
+    table_label: str = ""
+    """Like `label`, but it also names the `requests`, as in `/app/* (rest, watch)`."""
+    requests: tuple[str, ...] = ()
+    """The kinds of requests in this row that also cover keys of other rows: "watch",
+    "range" or both."""
 
     @property
     def late_count(self) -> int:
@@ -63,7 +70,9 @@ def key_table(usage: Usage, end_s: float) -> list[KeyRow]:
     columns = {
         "Writes": usage.written.counts(),
         "Written": usage.written.amounts(),
-        "Sent": usage.sent.amounts(),
+        "Sent": usage.sent.amounts() + usage.sent_events.amounts(),
+        "watch": usage.sent_events.amounts(),
+        "range": usage.sent.amounts(),
         "Live": usage.stored.live,
         "History": usage.stored.history,
         "created": usage.new_keys.counts(),
@@ -86,6 +95,7 @@ def key_table(usage: Usage, end_s: float) -> list[KeyRow]:
         if any(cell.total for cell in cells.values()):
             figures = _sizes(cells, usage.stored) | _key_counts(cells, usage.stored)
             new_share = new.total / max(new.total + cells["rewritten"].total, 1)
+            table_label, requests = _with_requests(label, cells, names)
             row = KeyRow(
                 label,
                 figures,
@@ -94,6 +104,8 @@ def key_table(usage: Usage, end_s: float) -> list[KeyRow]:
                 is_named=name is not None,
                 new_count=new.total,
                 new_bytes=round(new_share * cells["Live"].total),
+                table_label=table_label,
+                requests=requests,
             )
             rows.append(row)
     return rows
@@ -101,7 +113,36 @@ def key_table(usage: Usage, end_s: float) -> list[KeyRow]:
 
 def key_notes(rows: Sequence[KeyRow]) -> list[str]:
     """Return the lines below the table."""
-    return [_COSTS, _NET] if any(row.deleted_count for row in rows) else [_COSTS]
+    notes = [_COSTS, _NET] if any(row.deleted_count for row in rows) else [_COSTS]
+    if kinds := dict.fromkeys(kind for row in rows for kind in row.requests):
+        notes.append(_WHOLE_PREFIX.format(", ".join(kinds).capitalize()))
+    return notes
+
+
+def _with_requests(
+    label: str, cells: dict[str, Cell], names: Sequence[Name]
+) -> tuple[str, tuple[str, ...]]:
+    """Return a row's `table_label` and `requests`.
+
+    A response is counted under the prefix that was requested. If some of that prefix's
+    keys have their own row, `(rest)` alone would wrongly exclude them.
+    """
+
+    def is_wider(request: Name) -> bool:
+        is_prefix = request[1] == Kind.PREFIX
+        return is_prefix and any(covers(request, n) for n in names if n != request)
+
+    wider = {
+        kind: sum(amount for name, amount in cells[kind].amounts if is_wider(name))
+        for kind in ("watch", "range")
+    }
+    kinds = tuple(kind for kind in wider if wider[kind])
+    if not (kinds and label.endswith(_REST)):
+        return label, ()
+    others = (cell for column, cell in cells.items() if column not in ("Sent", *wider))
+    has_rest = cells["Sent"].total > sum(wider.values()) or any(c.total for c in others)
+    words = ("rest", *kinds) if has_rest else kinds
+    return f"{label.removesuffix(_REST)} ({', '.join(words)})", kinds
 
 
 def _sizes(cells: dict[str, Cell], stored: Stored) -> dict[str, str]:
@@ -112,10 +153,7 @@ def _sizes(cells: dict[str, Cell], stored: Stored) -> dict[str, str]:
     # if the row has new keys, because the sample may have missed them.
     if stored.is_estimate and (live or cells["created"].total):
         rough.add("Live")
-    # Mark `History` as approximate if the puts were sampled, or if it includes values
-    # from before the trace. The sizes of those values come from their backend records,
-    # which include metadata.
-    if history and (stored.is_estimate or stored.older_bytes):
+    if history and stored.is_history_estimate:
         rough.add("History")
     figures = {"Writes": _count(writes.total, writes.is_uncertain)}
     for column in SIZES:
@@ -159,7 +197,7 @@ def labels(names: Sequence[Name]) -> dict[Name | None, str]:
     for name, text, short in zip(names, texts, shortened, strict=True):
         found[name] = short if shortened.count(short) == 1 else text
         if any(covers(name, other) for other in names if other != name):
-            found[name] += " (rest)"
+            found[name] += _REST
     return found | {None: "other" if names else "various keys"}
 
 

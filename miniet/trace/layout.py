@@ -56,7 +56,7 @@ def _legend(marks: Sequence[Mark]) -> list[str]:
 def key_lines(rows: Sequence[KeyRow]) -> list[str]:
     """Return the table of keys, with zeros blank. A long name gets its own line."""
     columns = (*SIZES, NEW_KEYS)
-    names = ["Keys", *(_printable(row.label) for row in rows)]
+    names = ["Keys", *(_printable(row.table_label) for row in rows)]
     table, shapes = [[*columns]], [""]
     for row in rows:
         figures = (row.figures[column] for column in columns)

@@ -46,7 +46,9 @@ def page_of(result: Result, command: str | None = None) -> Page:
     keys = Sheet(
         title="",
         columns=_columns(("Keys", *COLUMNS)),
-        rows=[[r.label, *(r.figures[c] for c in COLUMNS)] for r in result.key_rows],
+        rows=[
+            [r.table_label, *(r.figures[c] for c in COLUMNS)] for r in result.key_rows
+        ],
         note=" ".join(key_notes(result.key_rows)),
     )
     notes = [*notes_of(result), *count_notes(result)]

@@ -51,7 +51,7 @@ class _Span:
 class Responses:
     """Records reads and watch responses in a `Usage`.
 
-    It fills the fields `sent`, `reads`, `events` and `replay`.
+    It fills the fields `sent`, `sent_events`, `reads`, `events` and `replay`.
     """
 
     def __init__(self, member: BuiltMember, usage: Usage, start: Counts) -> None:
@@ -111,7 +111,7 @@ class Responses:
         if (watcher := stream.watcher(watch_id)) is None:
             return
         name = range_name(watcher.key, watcher.range_end)
-        self._usage.sent.add(name, size_bytes)
+        self._usage.sent_events.add(name, size_bytes)
         if size_bytes < _FOLLOWED_BYTES:
             return
         # Watchers share an event, but each one loads its own previous value.

@@ -1,7 +1,8 @@
 """`Result`: everything that a trace has recorded."""
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 
 from miniet.memory.compare import Growth, compare
@@ -9,10 +10,13 @@ from miniet.memory.components import Component
 from miniet.releases import Truncation
 from miniet.trace.end import TraceEnd
 from miniet.trace.key_table import KeyRow, key_table
-from miniet.trace.marks import Mark
+from miniet.trace.marks import CLOSE, Mark
 from miniet.trace.peak import Peak
 from miniet.trace.samples import BACKEND_ROWS, HEAP, Samples
 from miniet.trace.usage import Usage
+
+_EXIT_S = 1.0
+"""The server notices within this time that a program has exited."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -37,6 +41,8 @@ class Result:
     kept_tombstone_count: int = 0
     """Number of tombstones that the last compaction kept, because they are at its
     revision."""
+    late_close_count: int = 0
+    """Number of watchers that closed after the last request."""
 
     @cached_property
     def key_rows(self) -> list[KeyRow]:
@@ -65,6 +71,24 @@ class Result:
         They freed memory from before the trace, and tracemalloc cannot see such frees.
         """
         return frozenset(c.component for c in self.growth.components if c.is_estimated)
+
+    def without_exit_marks(self) -> "Result":
+        """Remove the marks of watchers that closed because the traced program exited.
+
+        Those watchers closed after the last request, and just before the trace ended.
+        This changes the samples in place.
+        """
+        count, later_s = self.late_close_count, self.samples.all[-1].time_s
+        for sample in reversed(self.samples.all):
+            if later_s - sample.time_s > _EXIT_S:
+                break
+            for mark in [m for m in sample.marks if m.name == CLOSE and not m.is_own]:
+                removed = min(count, sample.marks[mark])
+                sample.marks -= Counter({mark: removed})
+                mark.count -= removed
+                count, later_s = count - removed, sample.time_s
+        marks = [mark for mark in self.marks if mark.count]
+        return replace(self, marks=marks, late_close_count=0)
 
     def is_estimated_maximum(self, row: str) -> bool:
         """Return whether a row's maximum is an estimate, which is printed with `~`."""

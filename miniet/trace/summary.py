@@ -6,10 +6,10 @@ half of it.
 
 from collections.abc import Iterator
 
-from miniet.common.units import KIB, MIB, counted, rough_size
+from miniet.common.units import KIB, MIB, counted, rough_size, size
 from miniet.memory import remedies
 from miniet.memory.components import Component
-from miniet.trace.causes import Causes
+from miniet.trace.causes import Causes, main_writers, mostly_from, with_and
 from miniet.trace.etcd_growth import OPEN_STREAMS, Burst, buffer_bytes, peak_growth
 from miniet.trace.key_rows import KEYS_MIN, NOTICED_BYTES
 from miniet.trace.key_table import NEW_KEYS, KeyRow
@@ -56,7 +56,7 @@ def _by_size(paragraphs: list[tuple[int, str]]) -> list[str]:
 
 
 def _heap(result: Result, costliest: str) -> Iterator[tuple[int, str]]:
-    """Yield (bytes, text) for each component that grew, and other notable causes."""
+    """Yield (bytes, text) for the causes of large growth, and other notable causes."""
     causes, rises = Causes(result), result.rises
     found = causes.all()
     for component in Component:
@@ -64,8 +64,10 @@ def _heap(result: Result, costliest: str) -> Iterator[tuple[int, str]]:
         # Skip the keyIndex, because `_store` already reports on keys and revisions.
         if rises[row] >= NOTICED_BYTES and component is not Component.MVCC:
             cause = max(found, key=lambda cause: cause.rows.get(row, 0))
-            is_explained = 2 * cause.rows.get(row, 0) >= rises[row]
-            yield rises[row], cause.text if is_explained else causes.remedy(component)
+            if 2 * cause.rows.get(row, 0) >= rises[row]:
+                yield rises[row], cause.text
+            elif component is Component.RAFT:
+                yield rises[row], causes.raft_log()
     lead = _LEADS[costliest](causes) if costliest in _LEADS else None
     for cause in found:
         if cause.is_notable or cause == lead:
@@ -102,7 +104,10 @@ def _store(result: Result) -> Iterator[tuple[int, str]]:
         # If the new keys are small in total and have stopped increasing, rank their
         # paragraph last, so that it does not open the summary.
         is_notable = size_bytes >= _STORE_BYTES_MIN or any(r.late_count for r in rows)
-        yield size_bytes if is_notable else 0, _new_keys(rows)
+        fills_quota = result.event_count(NOSPACE) and new_bytes >= least_bytes
+        is_large = new_bytes >= NOTICED_BYTES or fills_quota
+        if text := _new_keys(rows, new_bytes if is_large else 0):
+            yield size_bytes if is_notable else 0, text
 
     (before, revisions), kept = result.old_revisions(), result.kept_tombstone_count
     history_bytes = sum(n for _, n in stored.history)
@@ -113,7 +118,7 @@ def _store(result: Result) -> Iterator[tuple[int, str]]:
     # quota.
     is_suspect = result.event_count(NOSPACE) and before and revisions
     if history_bytes >= least_bytes or is_suspect:
-        yield history_bytes, _history(revisions, compactions)
+        yield history_bytes, _history(result)
 
     freed_key_count = result.highest["keys"] - end.index_key_count
     if compactions and kept >= max(freed_key_count, _TOMBSTONES_MIN):
@@ -145,24 +150,41 @@ def _notable(rows: list[KeyRow]) -> list[KeyRow]:
     return [row for place, row in enumerate(rows) if place < 2 or row is largest]
 
 
-def _new_keys(rows: list[KeyRow]) -> str:
-    """Return the sentence on how many new keys remained, and under which prefixes."""
+def _new_keys(rows: list[KeyRow], large_bytes: int) -> str:
+    """Return the sentence on how many new keys remained, and under which prefixes.
+
+    Args:
+        large_bytes: the size of the new keys, or 0 if it is too small to matter. If no
+            prefix stands out, the sentence gives this size, or is empty without one.
+    """
     text = f"{counted(sum(row.new_count for row in rows), 'new key')} remained"
     parts = [f"{row.figures[NEW_KEYS]} in {row.label}" for row in _notable(rows)]
     if not parts:
-        return f"{text}."
+        return f"{text}, with about {rough_size(large_bytes)}." if large_bytes else ""
     if len(rows) == 1 and not rows[0].deleted_count:
         return f"{text}, all in {rows[0].label}."
-    *first, last = (part.replace("+", "", 1) for part in parts)
-    return f"{text}, including {', '.join(first)}{' and ' * bool(first)}{last}."
+    return f"{text}, including {with_and([p.replace('+', '', 1) for p in parts])}."
 
 
-def _history(revisions: int, compactions: int) -> str:
+def _history(result: Result) -> str:
+    """Return the paragraph on the old revisions: their size, keys and number."""
+    stored, (before, revisions) = result.usage.stored, result.old_revisions()
+    compactions = result.event_count(COMPACTION)
     after = f"after {counted(compactions, 'compaction')}"
-    return (
+    text = (
         f"{counted(revisions, 'old revision')} remained "
-        f"{after if compactions else 'without compaction'}. {remedies.HISTORY}"
+        f"{after if compactions else 'without compaction'}. "
+        "Compact, then defragment."
     )
+    if not (size_bytes := sum(n for _, n in stored.history)):
+        return text
+    # The size is known only for the values that were replaced during the trace.
+    subject = "New history" if before else "History"
+    amount = size(size_bytes)
+    if stored.is_history_estimate:
+        amount = f"about {rough_size(size_bytes)}"
+    writers = main_writers(stored.history, size_bytes)
+    return f"{subject} takes {amount}{mostly_from(writers)}. {text}"
 
 
 def _kept_tombstones(count: int) -> str:

@@ -27,8 +27,16 @@ class Stored:
     """The bytes of `history` whose values were live when the trace began, and have
     since been overwritten or deleted."""
 
+    @property
+    def is_history_estimate(self) -> bool:
+        """Whether `history` is sampled, or includes values from before the trace.
 
-# Without slots, so that a trace pickled before a field was added gets its default.
+        The sizes of those values come from their backend records, which include
+        metadata.
+        """
+        return self.is_estimate or self.older_bytes > 0
+
+
 @dataclass
 class Usage:
     """Client activity during a trace, by key. Sizes are bytes; no values are kept."""
@@ -61,7 +69,7 @@ class Usage:
     unread: KeyTally = field(default_factory=KeyTally)
     """Bytes of queued events by watched key, taken near the peak of the backlog."""
     sent: KeyTally = field(default_factory=KeyTally)
-    """Bytes of the responses to reads and watchers, by key."""
+    """Bytes of the responses to reads, by the requested key or prefix."""
     reads: Burst = field(default_factory=Burst)
     """The set of concurrent reads that would cost etcd the most memory."""
     events: Burst = field(default_factory=Burst)
@@ -71,3 +79,9 @@ class Usage:
     """The replay of old events to watchers that would cost etcd the most memory."""
     defragmentation: Burst | None = None
     """The defragmentation that would cost etcd the most memory, if there was one."""
+    sent_events: KeyTally = field(default_factory=KeyTally)
+    """Bytes of the responses to watchers, by the watched key or prefix."""
+
+    def __setstate__(self, state: dict[str, object]) -> None:
+        # A trace that an earlier release pickled gets the defaults of the newer fields.
+        vars(self).update(vars(Usage({})) | state)

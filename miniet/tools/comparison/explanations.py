@@ -69,8 +69,8 @@ def raft_log(
     bound = f"is bounded at {rule.longest:,} entries of any size ({flag})"
     return (
         _reload(rule) if grew_in_restart else f"it keeps whole requests, and {bound}",
-        f"{remedies.RAFT_LOG}{reloading}; only further writes push out its oldest "
-        "entries, and smaller requests keep it smaller.",
+        f"Compaction does not free the raft log{reloading}; only further writes push "
+        "out its oldest entries, and smaller requests keep it smaller.",
     )
 
 
@@ -111,7 +111,10 @@ def mapped_backend(mapped_bytes: int, file_bytes: int, free_bytes: int) -> Expla
     elif 2 * free_bytes > file_bytes + MIB:
         remedy = remedies.free_pages(free_bytes)
     else:
-        remedy = remedies.HISTORY
+        remedy = (
+            "Compaction frees history in the backend and the keyIndex; defragmentation "
+            "then shrinks the file."
+        )
     return (
         "it is the part of the database file that etcd has read (all of it after a "
         "restart), as page cache that the kernel can reclaim; --quota-backend-bytes "

@@ -39,6 +39,20 @@ from miniet.client import EtcdClient
 client = EtcdClient(os.environ["ETCDCTL_ENDPOINTS"])
 client.compact(max(client.put("key") for _ in range(5)), physical=False)
 """
+WATCH = """
+import os, sys, time
+from urllib.request import urlopen
+from miniet.client import EtcdClient
+url, action = os.environ["ETCDCTL_ENDPOINTS"], sys.argv[1]
+client, other = EtcdClient(url), EtcdClient(url)
+watches = [each.watch("key") for each in (client, client, other)]
+if action != "exit":
+    other.close()
+    while b"watcher_total 2" not in urlopen(f"{url}/metrics").read():
+        time.sleep(0.01)
+client.put("last")
+os._exit(0)
+"""
 
 
 @pytest.fixture(autouse=True)
@@ -70,6 +84,18 @@ def test_trace_passes_on_stdin_and_the_exit_status_and_reports_even_on_failure()
     assert re.search(r"raft log +\+1.0 MiB", done.stdout)
     assert "no client" not in done.stderr
     assert os.listdir() == ["t.html"]
+
+
+@pytest.mark.parametrize(
+    ("action", "marks"), [("exit", []), ("close", ["watcher closes"])]
+)
+def test_trace_marks_only_the_watchers_that_close_before_the_command_exits(
+    action, marks
+):
+    done = trace("--", sys.executable, "-c", WATCH, action)
+    assert done.returncode == 0, done.stderr
+    assert re.findall(r"(?m)^\d: (.*)", done.stdout) == marks
+    assert "At most: 3 watchers" in done.stdout
 
 
 def test_trace_hides_inherited_etcd_env_vars_from_its_server_and_the_command():

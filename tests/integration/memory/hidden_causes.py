@@ -36,12 +36,12 @@ ACCUSATIONS = (
     *("returned up to", "received up to", "fell behind", "an old rev"),
     *("were open", "server held up to"),
     *("not stored", "compared", "had no key", "tombstones"),
-    *("free pages", "NOSPACE"),
+    *("free pages", "NOSPACE", "A request is freed"),
 )
 """A summary may have one of these only if an expected sentence does."""
 PAGE_ONLY = ("a mean length of {}.", "{} requests, ")
 """The further counts that the guide leaves to the page. All else must be printed."""
-FIGURE = r"(?:at least |~ )?([\d,.]*\d(?: (?:[KMG]i)?B)?)"
+FIGURE = r"(?:at least |about |up to |~ )?([\d,.]*\d(?: (?:[KMG]i)?B)?)"
 
 
 def about(amount, share=0.06):
@@ -142,8 +142,13 @@ class HiddenCauses(Loads):
     def hot_key(self):
         self.start()
         yield self.write(f"{self.prefix}state")
-        yield ("Compaction does not free the raft log",)
-        yield "{} old revisions remained without compaction.", self.count - 1
+        writer, total = f"mostly from {self.prefix}state.", self.count * self.size
+        yield f"The raft log grew by {{}}, {writer} Compaction does not", about(total)
+        yield (
+            f"History takes {{}}, {writer} {{}} old revisions remained without",
+            about(total - self.size),
+            self.count - 1,
+        )
 
     def live_keys(self):
         self.start()
@@ -162,6 +167,8 @@ class HiddenCauses(Loads):
             self.client.put("/state", bytes(22_000))
         count, total = 5 * self.count, 5 * self.count * 22_000
         yield row("/state", 1, Writes=count, Written=total, Live=22_000, History=total)
+        yield "History takes {}, mostly from /state.", about(total)
+        yield "grew by {}, mostly from /state.", about(count * 32_000)
         total = count * 10_000
         yield row(f"{self.prefix}*", count, Writes=count, Written=total, Live=total)
 
@@ -236,7 +243,7 @@ class HiddenCauses(Loads):
             self.client.compact(self.client.put("tick"))
         yield self.write()
         yield row("/early", 1, Writes=400, Written=400 * 30_000, Live=30_000)
-        yield (f"its writes are mostly to {self.prefix}*.",)
+        yield (f"mostly from {self.prefix}*. Compaction does not",)
 
     def periodic_keys(self):
         """A sample of every tenth or eleventh key would see only the noise."""
@@ -335,7 +342,7 @@ class HiddenCauses(Loads):
                 next(watch)
         text = f"{{}} watchers of {self.prefix}* received up to {{}} each"
         yield text, self.count, about(3 * self.size)
-        yield row(f"{self.prefix}* (rest)", Sent=2 * self.count * size)
+        yield row(f"{self.prefix}* (watch)", Sent=2 * self.count * size)
         yield "At most: {} watchers", self.count + 1
 
     def previous_values(self):
@@ -399,7 +406,7 @@ class HiddenCauses(Loads):
         self.start()
         compare = {"key": b"/state", "target": "VALUE", "value": bytes(3 * MIB)}
         self.client.txn(TxnRequest(compare=[compare]))
-        yield ("A request is freed when its response is sent",)
+        yield ("connections, requests",)
 
 
 CAUSES = (

@@ -3,6 +3,7 @@
 import asyncio
 import re
 from contextlib import ExitStack, suppress
+from itertools import islice
 
 import pytest
 
@@ -10,10 +11,10 @@ import miniet
 from miniet.client import ClientError, SlowClient
 from miniet.client.watch import watcher_of
 from miniet.common.units import KIB, MIB
-from miniet.memory.components import Component
 from miniet.pb.rpc_pb2 import TxnRequest, WatchCreateRequest
 from miniet.trace.block import Block
-from miniet.trace.causes import Causes
+from miniet.trace.causes import Causes, main_writers
+from miniet.trace.key_tally import range_name
 from miniet.trace.memory_trace import result_of
 from miniet.trace.page import page_of
 from tests.integration.memory.key_loads import is_close, page_notes_of, table_of
@@ -101,7 +102,7 @@ def test_etcd_estimate_sums_the_memory_of_concurrent_range_requests():
 
 
 def test_summary_gives_the_truncation_rule_of_the_emulated_release():
-    expected = "every 100,001 entries, and keeps the last 5,000."
+    expected = "etcd 3.4 keeps up to 105,000 entries"
     assert expected in summary_of(hot_key, emulate="3.4")
 
 
@@ -426,8 +427,112 @@ def test_raft_log_growth_from_lease_grants_is_not_blamed_on_keys():
     with miniet.Server() as etcd, etcd.trace_memory() as trace:
         etcd.client().grant_all(600, range(1, 51))
         etcd.client().put("key")
-    text = Causes(result_of(trace)).remedy(Component.RAFT)
-    assert text.startswith("50 raft entries had no key")
+    text = Causes(result_of(trace)).raft_log()
+    assert "50 raft entries had no key" in text
+    assert "mostly from" not in text
+
+
+def test_raft_log_growth_from_many_tiny_writes_is_not_blamed_on_one_larger_value():
+    with miniet.Server() as etcd, etcd.trace_memory() as trace:
+        etcd.client().put("/blob", bytes(20_000))
+        etcd.client().put_all([(b"/beat", b"")] * 1000)
+    assert ", mostly from /beat." in Causes(result_of(trace)).raft_log()
+
+
+def test_raft_log_never_holds_more_entries_than_the_summary_states():
+    settings = {"snapshot_count": 10, "snapshot_catchup_entries": 20}
+    with miniet.Server(**settings) as etcd, etcd.trace_memory() as trace:
+        lengths = []
+        for _ in range(60):
+            etcd.client().put("key")
+            lengths.append(etcd.capture().counts.raft_entry_count)
+    assert f"up to {max(lengths)} entries" in Causes(result_of(trace)).raft_log()
+
+
+@pytest.mark.parametrize(
+    ("sizes", "names"),
+    [
+        ({"/a": 99, "/b": 1}, ["/a"]),
+        ({"/a": 55, "/b": 45}, ["/a"]),
+        ({"/a": 51, "/b": 49}, ["/a", "/b"]),
+        ({"/a": 40, "/b": 35, "/c": 25}, ["/a", "/b"]),
+        ({f"/{c}": 25 for c in "ghij"}, []),
+        ({f"/jobs/{n}": 5 for n in range(20)}, ["/jobs/*"]),
+        ({"/a": 49}, []),
+        ({}, []),
+    ],
+)
+def test_main_writers_are_the_fewest_names_that_explain_half(sizes, names):
+    amounts = [(range_name(key.encode()), n) for key, n in sizes.items()]
+    assert main_writers(amounts, 100) == names
+
+
+def test_history_size_is_called_new_if_the_store_had_older_history():
+    with miniet.Server() as etcd:
+        hot_key(etcd, etcd.client())
+        with etcd.trace_memory() as trace:
+            for _ in range(11):
+                etcd.client().put("/doc", bytes(50 * KIB))
+    assert "New history takes 500.0 KiB, mostly from /doc. 39 old" in text_of(trace)
+
+
+@pytest.mark.parametrize(("idle_s", "is_marked"), [(0.1, False), (5, True)])
+def test_last_watcher_to_close_keeps_its_mark_if_the_program_runs_on(idle_s, is_marked):
+    now_s = 0
+    with (
+        trace_clock(lambda: now_s),
+        miniet.Server() as etcd,
+        etcd.trace_memory() as trace,
+    ):
+        with SlowClient(etcd.endpoint) as slow, ExitStack() as watches:
+            watches.enter_context(slow.watch("key"))
+            watches.pop_all()
+        wait_until(lambda: not etcd.statistics().watch.open_count, "the close")
+        trace.mark("closed")
+        now_s += idle_s
+    names = [mark.name for mark in result_of(trace).without_exit_marks().marks]
+    assert ("watcher closes" in names) == is_marked
+    assert "closed" in names
+
+
+def test_few_large_new_keys_are_reported_with_their_size():
+    with miniet.Server() as etcd, etcd.trace_memory() as trace:
+        for name in "/model", "/index", "/words":
+            etcd.client().put(name, bytes(MIB))
+    assert "3 new keys remained, with about 3 MiB." in text_of(trace)
+
+
+@pytest.mark.parametrize(
+    ("actions", "label"),
+    [
+        ("watch", "(watch)"),
+        ("list", "(range)"),
+        ("watch list", "(watch, range)"),
+        ("watch write", "(rest, watch)"),
+        ("list get", "(rest, range)"),
+        ("write", "(rest)"),
+    ],
+)
+def test_row_names_the_requests_that_include_keys_of_other_rows(actions, label):
+    with miniet.Server() as etcd, ExitStack() as stack:
+        client = etcd.client()
+        client.put("/app/older", bytes(100))
+        trace = stack.enter_context(etcd.trace_memory())
+        if "watch" in actions:
+            events = stack.enter_context(client.watch("/app/", prefix=True))
+        for n in range(20):
+            client.put(f"/app/routes/{n}", bytes(20_000))
+        if "watch" in actions:
+            assert len([*islice(events, 20)]) == 20
+        if "write" in actions:
+            client.put_together((b"/app/%d" % n, bytes(2000)) for n in range(50))
+        if "list" in actions:
+            client.range("/app/", prefix=True)
+        if "get" in actions:
+            client.get("/app/older")
+    assert set(table_of(trace)) == {"/app/routes/*", f"/app/* {label}"}
+    assert ("Sent is for the whole prefix" in str(trace)) == (label != "(rest)")
+    assert label not in str(trace).rpartition("\n\n")[2] or label == "(rest)"
 
 
 @pytest.mark.extended
@@ -435,9 +540,9 @@ def test_raft_log_growth_from_lease_grants_is_not_blamed_on_keys():
     ("key_count", "is_defragmented", "lead"),
     [
         (120, False, "120 new keys remained, all in /tokens/*."),
-        (10, False, "110 old revisions remained"),
+        (10, False, "History takes 2.2 MiB, mostly from /tokens/*. 110 old revisions"),
         (70, False, "70 new keys remained"),
-        (10, True, "Compaction does not free the raft log"),
+        (10, True, "The raft log grew by 2.4 MiB, mostly from /tokens/*."),
     ],
 )
 def test_text_and_html_summaries_begin_with_the_component_that_grew_most(

@@ -305,6 +305,15 @@ def watchers_on_six_prefixes(etcd, client, left_open):
 
 
 @load()
+def watched_routes(etcd, client, left_open):
+    """A watcher of a wide prefix receives the updates of a narrower one."""
+    events = left_open.enter_context(client.watch("/gateway/", prefix=True))
+    for n in range(30):
+        yield client.put(f"/gateway/routes/{n % 10}", bytes(20_000))
+        next(events)
+
+
+@load()
 def healthy_sessions(etcd, client, left_open):
     """Healthy: sessions expire, and compaction runs."""
     ids = random_ids()
