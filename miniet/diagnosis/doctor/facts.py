@@ -425,8 +425,23 @@ class Facts(RaftFacts):
         if group.is_sorted:
             return self.counts.backend_in_use_bytes
         if group.is_keys_only and self.release.reads_values_for_keys:
-            return group.response_count_max * self.mean_record_bytes
+            usual = group.response_count_max * self.mean_record_bytes
+            return max(usual, self.listed_bytes(group))
         return 0
+
+    def listed_bytes(self, group: RequestGroup) -> int:
+        """Estimate the size of the values whose keys one logged read returned."""
+        keys, prefix = self.evidence.keys, group.prefix
+        rows = [
+            row.counts
+            for row in (keys.prefixes.rows if keys else ())
+            if row.prefix.startswith(prefix)
+            or prefix.startswith(row.prefix.rstrip("*"))
+        ]
+        each = self.mean_record_bytes
+        if key_count := sum(row.key_count for row in rows):
+            each = sum(row.value_bytes for row in rows) // key_count
+        return group.response_count_max * each
 
     @property
     def profiled_discarded_bytes(self) -> int:

@@ -7,7 +7,7 @@ from miniet.diagnosis.evidence.metrics import MetricSample
 from miniet.diagnosis.evidence.series import has_restarted, time_of
 from miniet.memory.predict.raft_log import RESTART_S, WriteRate
 
-_BURST_FACTOR = 2
+BURST_FACTOR = 2
 """The write rate to expect, as a multiple of the mean rate since startup. That mean is
 too low because it includes quiet periods."""
 _RECENT_S = 300
@@ -31,7 +31,7 @@ def highest_rate(
     """
     found = []
     if uptime_s > 0:
-        share = _BURST_FACTOR / max(1, uptime_s)
+        share = BURST_FACTOR / max(1, uptime_s)
         found.append(WriteRate(share * entry_count, share * written_bytes))
     mean_bytes = written_bytes / max(1, entry_count)
     for old, new in _windows(samples):

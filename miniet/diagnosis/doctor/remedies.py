@@ -16,9 +16,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
 from miniet.common.commands import Etcdctl, command
-from miniet.common.units import MIB, counted
+from miniet.common.units import MIB, counted, format_seconds
 from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.finding import How, Step, by_hand, run, run_at_server
+from miniet.diagnosis.doctor.retention import HOUR_S, fitting_retention, retention_s
 from miniet.diagnosis.doctor.setting_forms import Settings, setting_steps
 from miniet.diagnosis.evidence import etcd_flags
 from miniet.diagnosis.evidence.series import ALARM
@@ -34,12 +35,7 @@ _MEMORY_VOLUME = (
 )
 _SLOW_DISK_BYTES_PER_S = 2 * MIB
 _TIMEOUT_MINUTES_MIN = 5
-_AUTO_COMPACTION = {
-    "auto-compaction-mode": "periodic",
-    "auto-compaction-retention": "1h",
-}
-"""The settings that turn on auto-compaction. The mode must be set too: in revision
-mode, etcd reads 1h as 3.6e12 revisions."""
+_REVISION_MODE_INTERVAL_S = 300
 
 
 @dataclass(frozen=True)
@@ -48,6 +44,8 @@ class Change:
 
     text: str
     settings: Settings = field(default_factory=dict)
+    reason: str = ""
+    """Sentences for the finding's evidence, which the user reads before any step."""
 
 
 def backup(case: Case, member: Member | None = None) -> list[Step]:
@@ -85,11 +83,16 @@ def compact(case: Case, revision: int | None = None) -> list[Step]:
     return [*backup(case), run(compaction, side_effect=effect)]
 
 
-def regular_compaction(case: Case) -> Change | None:
-    """Return the change that keeps history short; None if Kubernetes already does."""
-    facts = case.facts
+def regular_compaction(case: Case, quota_bytes: int = 0) -> Change | None:
+    """Return the change that keeps history short; None if Kubernetes already does.
+
+    Args:
+        quota_bytes: the quota that the history must fit into; 0 if it is unknown.
+    """
+    facts, fitting = case.facts, fitting_retention(case, quota_bytes)
     retention = facts.setting("auto-compaction-retention")
     counts_revisions = facts.setting("auto-compaction-mode") == "revision"
+    advised = format_seconds(fitting.seconds)
     if case.evidence.context.kubernetes:
         check = (
             "kube-apiserver should compact every 5 minutes: check its "
@@ -99,27 +102,35 @@ def regular_compaction(case: Case) -> Change | None:
     if retention in ("", "0", "0s"):
         if facts.compacts_regularly:
             return Change("To keep less history, make the client compact sooner.")
-        why = "From now on, let etcd discard revisions that are older than an hour."
+        minutes = counted(fitting.seconds // 60, "minute")
+        age = minutes if fitting.seconds < HOUR_S else "an hour"
+        why = f"From now on, let etcd discard revisions that are older than {age}."
         written = etcd_flags.Settings.of_configuration(case.evidence.configuration)
         if etcd_flags.lacks_compaction_mode(written, case.release):
             why = (
                 f"etcd {case.release.line} ignores the retention in its config file, "
                 f"because the file has no auto-compaction-mode. {why}"
             )
-        settings = _AUTO_COMPACTION
     elif counts_revisions and not retention.isdecimal():
         why = (
             f"In revision mode, etcd reads auto-compaction-retention={retention} as "
             "billions of revisions and never compacts."
         )
-        settings = {**_AUTO_COMPACTION, "auto-compaction-retention": retention}
+        advised = advised if fitting.reason else retention
+    elif counts_revisions and fitting.seconds < _REVISION_MODE_INTERVAL_S:
+        why = "In revision mode, etcd compacts only every 5 minutes."
     else:
         kept = retention
         if retention.isdecimal():
             kept = counted(int(retention), "revision" if counts_revisions else "hour")
-        advice = "To keep less, lower auto-compaction-retention."
-        return Change(f"etcd keeps {kept} of history. {advice}")
-    return Change(why, settings)
+        is_too_long = fitting.reason and fitting.seconds < (retention_s(case) or 0)
+        advice = "To keep less, lower auto-compaction-retention"
+        advice += f" to {advised}." if is_too_long else "."
+        reason = "" if counts_revisions else fitting.reason
+        return Change(f"etcd keeps {kept} of history. {advice}", reason=reason)
+    # Set the mode too: in revision mode, etcd reads 1h as 3.6e12 revisions.
+    flags = {"auto-compaction-mode": "periodic", "auto-compaction-retention": advised}
+    return Change(why, flags, fitting.reason)
 
 
 def apply(case: Case, *changes: Change | None) -> list[Step]:
@@ -183,9 +194,9 @@ def make_room(case: Case) -> list[Step]:
     return [*compact(case), *defragment_online(case)]
 
 
-def drop_history(case: Case) -> list[Step]:
-    """Shrink the database, and set up compaction to keep the history short."""
-    steps, retention = make_room(case), regular_compaction(case)
+def drop_history(case: Case, retention: Change | None) -> list[Step]:
+    """Shrink the database, and make the change that keeps the history short."""
+    steps = make_room(case)
     if is_stopped(case):
         return [*start_with(case, retention), *steps]
     return [*steps, *apply(case, retention)]

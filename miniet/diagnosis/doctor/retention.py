@@ -1,12 +1,16 @@
-"""The history that periodic compaction retains."""
+"""The history that periodic compaction retains, and the retention that fits a quota."""
 
+import re
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import dataclass
+from math import ceil
 
-from miniet.common.units import duration, parse_seconds, rough_size, size
+from miniet.common.units import MIB, duration, parse_seconds, rough_size, size
 from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.finding import Finding
-from miniet.diagnosis.doctor.thresholds import WASTE_BYTES_MIN
+from miniet.diagnosis.doctor.rates import BURST_FACTOR
+from miniet.diagnosis.doctor.thresholds import QUOTA_SHARE, WASTE_BYTES_MIN
 from miniet.memory.go_numbers import go_integer
 from miniet.memory.predict.calibration import BATCH_OPERATIONS
 from miniet.memory.predict.planned_member import pair_bytes
@@ -14,6 +18,25 @@ from miniet.releases import QUOTA_BYTES
 
 HOUR_S = 3600
 APISERVER_INTERVAL_S = 300
+QUOTA_BYTES_MAX = 8 << 30
+"""The largest quota that etcd's documentation recommends."""
+_RETENTIONS_S = (HOUR_S, 1800, 900, 600, 300, 120, 60)
+"""The retentions to advise. With less than a minute, a watcher could not resume after
+an ordinary restart."""
+_MEASURED_SHARE = 0.1
+"""Even a few writes show the write rate, if they take this share of the quota."""
+_SETTING = re.compile(r"compaction.?retention\W+(\d[\w.]*)", re.IGNORECASE)
+"""Matches the retention in a flag, an environment variable or a config file."""
+_AT_MEAN_RATE = "If writes continue at their mean rate since startup, history"
+
+
+@dataclass(frozen=True, slots=True)
+class Retention:
+    """The retention to advise."""
+
+    seconds: int = HOUR_S
+    reason: str = ""
+    """Sentences on why an hour is too long, or on why no retention is short enough."""
 
 
 def retention_s(case: Case) -> float | None:
@@ -29,10 +52,45 @@ def retention_s(case: Case) -> float | None:
 
 def advised_retention_s(case: Case, findings: Sequence[Finding]) -> float | None:
     """Return the retention once the findings' steps are done."""
-    retention = retention_s(case)
-    if any("retention" in each.command.lower() for each in findings):
-        return max(retention or 0, HOUR_S)
-    return retention
+    for finding in findings:
+        if found := _SETTING.search(finding.command):
+            with suppress(ValueError):
+                return parse_seconds(found[1], HOUR_S)
+    return retention_s(case)
+
+
+def fitting_retention(case: Case, quota_bytes: int) -> Retention:
+    """Return the longest retention, up to an hour, whose history fits into the quota.
+
+    It is an hour if the write rate is unknown, or if `quota_bytes` is not positive.
+    """
+    facts, rate = case.facts, _history_bytes_per_s(case)
+    is_measured = facts.put_bytes >= _MEASURED_SHARE * quota_bytes
+    if quota_bytes <= 0 or not (rate and (is_measured or facts.knows_mean_write)):
+        return Retention()
+
+    def needed_bytes(retention: float) -> float:
+        history = BURST_FACTOR * rate * kept_s(case, retention)
+        return (facts.live_data_bytes + history) / QUOTA_SHARE
+
+    fitting = [each for each in _RETENTIONS_S if needed_bytes(each) <= quota_bytes]
+    seconds, present = max(fitting, default=_RETENTIONS_S[-1]), retention_s(case)
+    if seconds == HOUR_S or (present and needed_bytes(present) <= quota_bytes):
+        return Retention(seconds)
+    reason = f"{_filling(case, quota_bytes)}."
+    if not fitting:
+        remedy, needed = "write less", ceil(needed_bytes(seconds) / MIB) * MIB
+        if needed <= QUOTA_BYTES_MAX:
+            remedy += (
+                f", or also set quota-backend-bytes to at least {needed} "
+                f"({needed // MIB} MiB), which needs more memory"
+            )
+        is_sure = facts.live_data_bytes + rate * kept_s(case, seconds) > quota_bytes
+        reason += (
+            " No retention of a minute or more is safe at that rate. Even after these "
+            f"steps, NOSPACE {'will' if is_sure else 'can'} follow unless you {remedy}."
+        )
+    return Retention(seconds, reason)
 
 
 def kept_s(case: Case, retention: float) -> float:
@@ -61,28 +119,44 @@ def growth_note(case: Case, findings: Sequence[Finding]) -> str:
     facts, retention = case.facts, advised_retention_s(case, findings)
     if not (retention and facts.uptime_s):
         return ""
-    # Only a put that replaces a value adds to the history.
-    rewrites = max(
-        facts.counts.put_total - facts.counts.key_count, facts.old_revision_count
-    )
-    share = min(1, rewrites / max(1, facts.counts.put_total))
-    history = share * _retained_puts(case, retention) * pair_bytes(facts.mean_put_bytes)
+    history = _history_bytes_per_s(case) * kept_s(case, retention)
     if history < 2 * facts.history_bytes + WASTE_BYTES_MIN:
         return ""
     period, quota = duration(kept_s(case, retention)), _quota_bytes(case)
     period += f" (the retention of {duration(retention)} plus one compaction interval)"
-    start = "If writes continue at their mean rate since startup, history"
     if 0 < quota <= facts.live_data_bytes + history:
+        if any(_AT_MEAN_RATE in text for each in findings for text in each.evidence):
+            return ""
         return (
-            f"{start} fills the quota of {size(quota)} within {period}. In that case, "
-            "write less or compact sooner."
+            f"{_filling(case, quota)}, because etcd keeps it for {period}. In that "
+            "case, write less or compact sooner."
         )
     if facts.uptime_s >= kept_s(case, retention):
         return ""
     return (
-        f"{start} grows to about {rough_size(history)} in {period}. A defragmentation "
-        "then needs more memory, so diagnose again before one."
+        f"{_AT_MEAN_RATE} grows to about {rough_size(history)} in {period}. A "
+        "defragmentation then needs more memory, so diagnose again before one."
     )
+
+
+def _filling(case: Case, quota_bytes: int) -> str:
+    """Return the clause on how soon history fills the room that the live keys leave."""
+    room = quota_bytes - case.facts.live_data_bytes
+    time = duration(max(1, ceil(room / _history_bytes_per_s(case))))
+    return f"{_AT_MEAN_RATE} fills the quota of {size(quota_bytes)} within {time}"
+
+
+def _history_bytes_per_s(case: Case) -> float:
+    """Return the mean growth of the history's pages since startup; 0 if unknown."""
+    facts, counts = case.facts, case.facts.counts
+    if not facts.uptime_s:
+        return 0
+    # Only a put that replaces a value adds to the history.
+    rewrites = max(counts.put_total - counts.key_count, facts.old_revision_count)
+    each = pair_bytes(facts.mean_put_bytes)
+    # The rewritten values may be far larger than the mean, as the stored history shows.
+    history = max(rewrites * each, facts.history_bytes)
+    return min(history, counts.put_total * each) / facts.uptime_s
 
 
 def _retained_puts(case: Case, retention: float) -> float:

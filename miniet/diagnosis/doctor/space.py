@@ -12,6 +12,7 @@ from miniet.diagnosis.doctor.finding import Step, by_hand, run
 from miniet.diagnosis.doctor.parts import rough_part
 from miniet.diagnosis.doctor.pending_pages import pending_bytes
 from miniet.diagnosis.doctor.remedies import Change
+from miniet.diagnosis.doctor.retention import QUOTA_BYTES_MAX
 from miniet.diagnosis.doctor.thresholds import (
     NAMES_SHOWN,
     QUOTA_SHARE,
@@ -23,8 +24,6 @@ from miniet.memory.health import Backend
 from miniet.memory.prefix_table import PrefixRow
 from miniet.releases import QUOTA_BYTES
 
-_QUOTA_BYTES_MAX = 8 << 30
-"""The largest quota that etcd's documentation recommends."""
 _MINOR_SHARE = 0.1
 """Data below this share of the total is not worth discarding or reporting."""
 
@@ -113,7 +112,18 @@ class Space:
         """Return sentences on the backend's size, its quota and what fills it."""
         may_be_live = self.filler in (Filler.LIVE_KEYS, Filler.UNKNOWN)
         prefixes = largest_live_prefixes(self.case) if may_be_live else ""
-        return [*self._sizes(), *filter(None, [prefixes])]
+        retention = self._retention()
+        reason = retention.reason if retention else ""
+        return [*self._sizes(), *filter(None, [prefixes, reason])]
+
+    @property
+    def later_quota_bytes(self) -> int:
+        """The quota once the `steps` are done; not positive if unknown or disabled."""
+        quota = self.fullest.quota_bytes * self.knows_quota
+        is_live = self.case.facts.live_data_bytes >= ROOMY_SHARE * quota > 0
+        if is_live and self.filler in (Filler.LIVE_KEYS, Filler.UNKNOWN):
+            return self._larger_quota_bytes
+        return quota
 
     def _sizes(self) -> list[str]:
         backend, case = self.fullest, self.case
@@ -180,7 +190,9 @@ class Space:
         # too.
         if self.filler is Filler.LIVE_KEYS:
             is_about_history = self._has_much_history
-        return remedies.regular_compaction(self.case) if is_about_history else None
+        if not is_about_history:
+            return None
+        return _regular_compaction(self.case, self.later_quota_bytes)
 
     def _quota_at_start(self) -> Change | None:
         """Return the quota change to make before a stopped member starts, if any.
@@ -234,24 +246,28 @@ class Space:
             return self._has_much_history
         return bool(remedies.compact(self.case))
 
-    def _larger_quota(self, condition: str = "") -> Change:
-        """Return a change that doubles the quota until every backend has room.
+    @property
+    def _larger_quota_bytes(self) -> int:
+        """The quota, doubled until every backend has room.
 
-        The new quota is never below any member's present one.
+        It is never below any member's present one.
         """
         largest = max(each.size_bytes for each in self.backends.values())
         quota = 2 * max(1, self.fullest.quota_bytes)
         while largest >= ROOMY_SHARE * quota:
             quota *= 2
-        if largest < QUOTA_SHARE * _QUOTA_BYTES_MAX:
-            quota = min(quota, _QUOTA_BYTES_MAX)
+        if largest < QUOTA_SHARE * QUOTA_BYTES_MAX:
+            quota = min(quota, QUOTA_BYTES_MAX)
+        return max(quota, *(each.quota_bytes for each in self.backends.values()))
+
+    def _larger_quota(self, condition: str = "") -> Change:
+        quota = self._larger_quota_bytes
         quotas = [each.quota_bytes for each in self.backends.values()]
-        quota = max(quota, *quotas)
         sentences = (
             f"{condition}, raise the quota." if condition else "Raise the quota.",
             "A larger backend needs more memory.",
             "etcd recommends at most 8 GiB, so also delete what you can."
-            * (quota > _QUOTA_BYTES_MAX),
+            * (quota > QUOTA_BYTES_MAX),
             "Do not lower the quota of any member."
             * (min(quotas) < 0 or not (self.has_all_members and self.knows_quota)),
         )
@@ -263,7 +279,7 @@ def steps_without_sizes(case: Case, clear: Sequence[Step]) -> list[Step]:
 
     They end with `clear`, the steps that clear the alarm.
     """
-    retention = remedies.regular_compaction(case)
+    retention = _regular_compaction(case, 0)
     setting, kind = "--quota-backend-bytes", "flags"
     if case.evidence.configuration.config_file:
         setting, kind = "quota-backend-bytes in the config file", "keys"
@@ -277,6 +293,20 @@ def steps_without_sizes(case: Case, clear: Sequence[Step]) -> list[Step]:
     )
     changes = remedies.apply(case, quota, retention)
     return [*remedies.make_room(case), *_check_size(case, most), *changes, *clear]
+
+
+def _regular_compaction(case: Case, quota_bytes: int) -> Change | None:
+    """Return the change that keeps history short, with the condition for it to work.
+
+    The mean write rate is unknown for files, and too low after a long idle time.
+    """
+    change = remedies.regular_compaction(case, quota_bytes)
+    if change is None or not change.settings:
+        return change
+    condition = (
+        "History then spans up to twice the retention, which must fit the quota."
+    )
+    return replace(change, text=f"{change.text} {condition}")
 
 
 def largest_live_prefixes(case: Case) -> str:

@@ -46,7 +46,13 @@ _DIAGNOSE_AGAIN = (
     "After the fixes, run `miniet doctor` again under the usual load before you lower "
     "the limit."
 )
-_SECOND_RESTART = "It falls after a second restart: the first still loads the old WAL."
+_SECOND_RESTART = (
+    "The first restart with the new flags still loads the old WAL, so expect a lower "
+    "limit only after a second restart."
+)
+_PAGE_CACHE = "the page cache"
+"""The subject of a check that most sources lack, and that cannot reveal a fault: the
+kernel reclaims the page cache. The headline omits it."""
 _OLD_WAL = (
     "The limit covers the peak since startup. If that was the first startup with lower "
     "raft log flags, it still loaded the old WAL: to get a lower limit, restart once "
@@ -119,8 +125,8 @@ def doctor_page(
     if others:
         blocks += [Heading("Other findings (use --verbose for details)"), *others]
     notes = list(diagnosis.notes)
-    if findings and diagnosis.not_judged:
-        notes.append(not_checked(diagnosis))
+    subjects = [s for s in dict(diagnosis.not_judged) if findings or s == _PAGE_CACHE]
+    notes += filter(None, [_not_checked(subjects)])
     if is_brief:
         blocks += needs or _paragraph([one_limit(capture, diagnosis)[1]])
         notes = [each for each in notes if each not in diagnosis.background]
@@ -145,14 +151,18 @@ def headline(capture: Capture, diagnosis: Diagnosis) -> str:
             f"{entry.size_bytes / ledger.total_bytes:.0%}."
             for entry in ledger.entries[:1]
         )
-        sentences += [diagnosis.largest_prefix, not_checked(diagnosis)]
+        subjects = [s for s in dict(diagnosis.not_judged) if s != _PAGE_CACHE]
+        sentences += [diagnosis.largest_prefix, _not_checked(subjects)]
     return " ".join(filter(None, sentences))
 
 
 def not_checked(diagnosis: Diagnosis) -> str:
     """Name the rules that lacked data; empty if all ran."""
-    subjects = ", ".join(dict(diagnosis.not_judged))
-    return subjects and f"Not checked, for lack of data: {subjects}."
+    return _not_checked([*dict(diagnosis.not_judged)])
+
+
+def _not_checked(subjects: Sequence[str]) -> str:
+    return f"Not checked, for lack of data: {', '.join(subjects)}." if subjects else ""
 
 
 def numbered_title(number: int, finding: Finding) -> str:

@@ -29,7 +29,8 @@ _LEASE_RESIDENT_BYTES = 1600
 _REVOKED_LEASE_BYTES = 120
 """Heap that stays allocated per revoked lease: 91 to 144 bytes on etcd 3.4 to 3.7."""
 _ONE_WATCH_EACH = (
-    "Make the client watch one common prefix, or share a gRPC connection among its "
+    "If the program leaks etcd clients, make it close those that it no longer uses. "
+    "Otherwise, make it watch one common prefix, or share a gRPC connection among its "
     "watches. If it uses the JSON gateway, where each POST to /v3/watch takes a "
     "connection, `etcd grpc-proxy` does not help."
 )

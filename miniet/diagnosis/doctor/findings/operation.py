@@ -6,6 +6,7 @@ from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.finding import Confidence, Finding, Severity, by_hand
 from miniet.diagnosis.doctor.operations import Operation
 from miniet.diagnosis.doctor.parts import Part, rough_part
+from miniet.diagnosis.doctor.thresholds import RESIDENT_SHARE_MIN, SPIKE_BYTES_MIN
 from miniet.diagnosis.doctor.usage import (
     Usage,
     is_large,
@@ -18,10 +19,13 @@ from miniet.diagnosis.doctor.usage import (
 def operation_finding(operation: Operation, case: Case) -> Finding | None:
     """Find an operation that holds much memory, or caused the heap's spike."""
     facts, part = case.facts, operation.part
-    usage, seen = usage_of(case, part), operation.activity(facts).measured_bytes
+    usage, activity = usage_of(case, part), operation.activity(facts)
+    seen = activity.measured_bytes
     if is_large(case, seen):
         usage = usage or Usage(seen, seen, Confidence.CERTAIN, "")
         usage = replace(usage, confidence=Confidence.CERTAIN, candidate=None)
+    elif usage is None or usage.candidate:
+        usage = _estimated_usage(case, activity.estimated_bytes) or usage
     if usage is None:
         if part is Part.RANGES and case.is_running and not case.evidence.metrics:
             case.require("range_response_bytes_max")
@@ -46,3 +50,16 @@ def operation_finding(operation: Operation, case: Case) -> Finding | None:
     if operation.is_routine and is_past and peak < case.ledger.total_bytes:
         return replace(finding, severity=Severity.PASSES)
     return finding
+
+
+def _estimated_usage(case: Case, loaded_bytes: int) -> Usage | None:
+    """Return the memory of a read that loads `loaded_bytes`; None if it is too small.
+
+    The read raises RSS by its copy of the values, by the garbage that Go allows for
+    that copy, and by the backend's pages that it maps.
+    """
+    heap = round(case.facts.cost_factor * loaded_bytes)
+    resident = heap + min(loaded_bytes, case.ledger.size(Part.MAPPED_FILE))
+    if resident < max(SPIKE_BYTES_MIN, RESIDENT_SHARE_MIN * case.ledger.total_bytes):
+        return None
+    return Usage(heap, resident, Confidence.LIKELY, "")

@@ -14,7 +14,7 @@ from miniet.diagnosis.doctor.finding import (
     by_hand,
 )
 from miniet.diagnosis.doctor.parts import Part
-from miniet.diagnosis.doctor.remedies import change_settings
+from miniet.diagnosis.doctor.remedies import Change, apply, change_settings
 from miniet.diagnosis.doctor.setting_forms import can_configure, no_setting
 from miniet.diagnosis.doctor.thresholds import (
     FILLING_SHARE,
@@ -41,6 +41,7 @@ _TUNED_BYTES_MIN = 2 * TARGET_BYTES
 """If the raft log flags were already lowered, report the log again only if a fix frees
 this many bytes. The advised flags aim at an average of `TARGET_BYTES`, so a somewhat
 larger log is normal."""
+_WRITE_LESS = "Make the client write smaller values, or write them less often."
 _ONLY_CLIENTS = "No safe setting shrinks the raft log."
 RAISE_FOR_LOG = Step(
     How.BY_HAND, "Raise the memory limit, or make the writes smaller.", lacks_limit=True
@@ -83,14 +84,10 @@ def raft_log(case: Case) -> Finding | None:
     price = _effect(case, shorter)
     condition = "except during a burst of large writes" * _has_bursts(case, shorter)
     if remaining > usage.size_bytes / 2 or not flags:
-        advice = "Make the client write smaller values, or write them less often."
-        steps.append(by_hand(advice))
+        steps.append(by_hand(_WRITE_LESS))
     if remaining > (1 - _SAVED_SHARE_MIN) * usage.size_bytes or not flags:
-        remaining, price = TARGET_BYTES // 2, _ONLY_CLIENTS
-        if shorter.longest < facts.full_log_count:
-            price = "These flags only limit the growth of the raft log."
-        elif flags:
-            price += " This flag only limits what a restart reads from the WAL."
+        remaining, steps = TARGET_BYTES // 2, _client_first(case, flags)
+        price = _ONLY_CLIENTS * (shorter.longest >= facts.full_log_count)
         condition = "only by changing the client"
     if facts.has_low_log_flags and usage.size_bytes - remaining < _TUNED_BYTES_MIN:
         if not facts.is_log_read:
@@ -112,6 +109,20 @@ def raft_log(case: Case) -> Finding | None:
         condition=condition,
     )
     return finding if usage.candidate else replace(finding, flags=flags)
+
+
+def _client_first(case: Case, flags: dict[str, int]) -> list[Step]:
+    """Return the steps for a raft log that `flags` would hardly shrink."""
+    longest = case.facts.log_length.with_flags(flags).longest
+    effect = "The next step only limits what a restart reads from the WAL."
+    if longest < case.facts.full_log_count:
+        effect = (
+            "The next step frees little or nothing now, but limits the log's growth "
+            f"to {number(longest)} entries."
+        )
+    change = Change(effect, flags) if flags else None
+    freed = "The memory is freed as smaller writes push the old entries out of the log."
+    return [by_hand(f"{_WRITE_LESS} {freed}"), *apply(case, change)]
 
 
 def _is_capped(case: Case) -> bool:

@@ -15,11 +15,13 @@ from miniet.diagnosis.doctor.finding import (
 from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.pending_pages import pending_bytes
 from miniet.diagnosis.doctor.remedies import (
+    Change,
     check_and_disarm,
     defragment,
     drop_history,
     knows_alarms,
     make_room,
+    regular_compaction,
     restart,
 )
 from miniet.diagnosis.doctor.space import Filler, Space
@@ -53,7 +55,8 @@ def history(case: Case) -> Finding | None:
         if facts.has_key_sizes
         else "backend pages, from the mean size of a revision"
     )
-    steps = _drop_history(case)
+    retention = regular_compaction(case, _later_quota_bytes(case))
+    steps = _drop_history(case, retention)
     index = round(facts.cost_factor * _REVISION_BYTES * old)
     # Without regular compaction, history keeps growing, so report it even before it
     # takes half of the file.
@@ -70,7 +73,7 @@ def history(case: Case) -> Finding | None:
             return None
         if not held or _is_only_restarted(case):
             raise NotKnownError("the sizes of the keys")
-        confidence, basis = Confidence.POSSIBLE, "backend pages"
+        confidence, basis, retention = Confidence.POSSIBLE, "backend pages", None
         steps = [
             run(
                 case.ctl.miniet("keys"),
@@ -90,6 +93,7 @@ def history(case: Case) -> Finding | None:
             _last_compaction(case),
             _resident_part(case, held),
             hottest_keys(case),
+            retention.reason if retention else "",
         ),
         steps=steps,
         condition="at most" if confidence is Confidence.POSSIBLE else "",
@@ -362,7 +366,14 @@ def _live_index_bytes(case: Case) -> int:
     return _KEY_BYTES * case.facts.counts.key_count + counts.index_key_bytes
 
 
-def _drop_history(case: Case) -> list[Step]:
+def _later_quota_bytes(case: Case) -> int:
+    try:
+        return Space.of(case).later_quota_bytes
+    except NotKnownError:
+        return 0
+
+
+def _drop_history(case: Case, retention: Change | None) -> list[Step]:
     if case.evidence.context.kubernetes and case.facts.compacts_regularly:
         return [
             by_hand(
@@ -372,7 +383,7 @@ def _drop_history(case: Case) -> list[Step]:
                 defragments=True,
             )
         ]
-    return drop_history(case)
+    return drop_history(case, retention)
 
 
 def _last_compaction(case: Case) -> str:

@@ -17,6 +17,8 @@ class Activity:
     """The largest heap spike that the operation can have caused since startup."""
     measured_bytes: int = 0
     """Heap that the operation certainly held at one time, from a log or a profile."""
+    estimated_bytes: int = 0
+    """Values that one logged request read from the backend but did not return."""
     is_shown: bool = False
     """Whether the evidence shows the operation, rather than merely not excluding it."""
     is_current: bool = False

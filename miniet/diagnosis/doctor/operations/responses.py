@@ -1,6 +1,7 @@
 """Operations that hold responses: ranges, deletes, watch fan-out and slow readers."""
 
 from collections.abc import Iterator, Sequence
+from math import inf
 
 from miniet.common.units import MIB, counted, number, rough_size, size
 from miniet.diagnosis.doctor.facts import Facts
@@ -13,11 +14,14 @@ from miniet.diagnosis.doctor.thresholds import (
     NAMES_SHOWN,
     STUCK_RANGES,
 )
+from miniet.diagnosis.evidence.metrics import STARTED
 from miniet.diagnosis.evidence.model import RequestGroup
 from miniet.memory.predict.calibration import READ_COPIES
 
 _PAGE_KEY_COUNTS = (500, 200, 100, 50, 20, 10)
 """Page sizes to advise, in keys, starting with the 500 that Kubernetes uses."""
+_WRITE_ALLOCATIONS = 8
+"""A lower bound on the bytes that etcd allocates per byte written; 9.7 was seen."""
 _STAYS = "This finding stays until etcd restarts."
 
 
@@ -42,9 +46,25 @@ def _ranges(facts: Facts) -> Activity:
         held_bytes_max=max(loaded, READ_COPIES * facts.range_bytes_max),
         peak_bytes_max=peak,
         measured_bytes=round(READ_COPIES * largest),
+        estimated_bytes=max(
+            (_keys_only_bytes(facts, each) for each in facts.logged_ranges), default=0
+        ),
         is_shown=True,
         is_current=_ended_after_collection(facts, facts.logged_ranges),
     )
+
+
+def _keys_only_bytes(facts: Facts, group: RequestGroup) -> int:
+    """Estimate the values that one keys-only read of this process loaded; else 0."""
+    is_older = (group.last_s or inf) < facts.total(STARTED)
+    if is_older or not (group.is_keys_only and facts.release.reads_values_for_keys):
+        return 0
+    # The listed values may be far smaller than the mean. So check that Go has allocated
+    # enough for every logged read, besides what the writes needed.
+    allocated = facts.total("go_memstats_alloc_bytes_total")
+    allocated -= _WRITE_ALLOCATIONS * facts.written_bytes
+    most = min(allocated // group.count, facts.heap_peak_bytes)
+    return max(0, min(facts.listed_bytes(group), most))
 
 
 def _range_signs(facts: Facts) -> Iterator[str]:
@@ -96,7 +116,8 @@ def _range_remedy(facts: Facts) -> str:
     if facts.evidence.context.kubernetes:
         return (
             "Find the client in kube-apiserver's audit log (verb list), and make it "
-            f"{change} or use an informer."
+            f"{change} or use an informer. If it is not there, look for a probe or a "
+            "script that calls etcd directly."
         )
     advice = f"Make the client {change.rstrip(',')}."
     if facts.logged_ranges or facts.concurrent_range_bytes:

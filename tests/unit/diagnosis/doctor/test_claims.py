@@ -68,6 +68,13 @@ def test_report_without_findings_names_the_largest_component_and_key_prefix():
     ) in page(replace(scraped(db=190), keys=keys), is_brief=True)
 
 
+def test_unchecked_page_cache_is_a_note_and_other_unchecked_rules_stay_on_top():
+    top, _, rest = page(scraped(), is_brief=True).partition(" RSS ")
+    assert "Not checked, for lack of data: alarms" in top
+    assert "page cache" not in top
+    assert rest.endswith("Not checked, for lack of data: the page cache.")
+
+
 def test_report_lists_uncompacted_history_as_not_checked_on_etcd_3_3():
     scrape = SCRAPE.replace("3.5.14", "3.3.10").replace("1.073741824e+09", "2.2e+08")
     for name in ("size_in_bytes", "size_in_use_in_bytes"):

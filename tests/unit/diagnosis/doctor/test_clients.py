@@ -55,6 +55,7 @@ def test_open_call_count_is_capped_by_the_goroutine_count():
 def test_one_connection_per_watch_is_reported(watchers, is_named):
     evidence = scraped(live=220, files=4_000, streams=watchers, watchers=watchers)
     assert ("/v3/watch" in page(evidence)) == is_named
+    assert "close " in first(evidence).steps[-1].text
 
 
 @pytest.mark.parametrize(

@@ -9,8 +9,11 @@ import miniet
 from miniet.common.units import MIB
 from miniet.diagnosis.doctor.finding import Severity
 from miniet.diagnosis.doctor.parts import Part
+from miniet.diagnosis.evidence.key_sizes import KeyTally
 from miniet.diagnosis.evidence.model import HeapProfile, HeapStack, RequestGroup
 from miniet.memory.health import Health, Member
+from miniet.memory.prefix_table import PrefixRow, PrefixTable
+from miniet.memory.prefixes import PrefixCounts
 from tests.unit.diagnosis.doctor.members import (
     STARTED_S,
     causes,
@@ -217,6 +220,60 @@ def test_read_is_diagnosed_by_the_data_it_loads_not_its_response_size(
     )
     evidence = scraped(version, **RESTARTED, db=120, keys=2000, released=900)
     assert first(replace(evidence, log=log)).kind == kind
+
+
+def listed_keys(version="3.5.33", *, allocated_mib=1500, age_s=0, prefix="/jobs/"):
+    """Return a member that has logged 40 keys-only reads of 1,500 values of 20 kB."""
+    reads = RequestGroup(
+        message="took too long",
+        method="Range",
+        prefix=prefix,
+        count=40,
+        response_bytes_max=33_000,
+        response_count_max=1500,
+        last_s=STARTED_S + 20 - age_s,
+        is_keys_only=True,
+    )
+    evidence = scraped(
+        version,
+        **{"live": 38, "freed": 30, "db": 36, "keys": 1500, "puts": 1500},
+        put_bytes=29 * MIB,
+        uptime_s=20,
+        series={"go_memstats_alloc_bytes_total": allocated_mib * MIB},
+    )
+    return logged(evidence, requests=[reads])
+
+
+@pytest.mark.parametrize(
+    ("options", "is_reported"),
+    [
+        ({}, True),
+        ({"version": "3.7.1"}, False),  # it loads no values for keys_only
+        ({"allocated_mib": 300}, False),  # so the listed values must be small
+        ({"age_s": 60}, False),  # the reads ended before the startup
+    ],
+)
+def test_logged_keys_only_reads_are_reported_without_a_spike(options, is_reported):
+    assert causes(listed_keys(**options)) == [("large-ranges", "likely")] * is_reported
+
+
+@pytest.mark.parametrize(("prefix", "count"), [("/jobs/", 1), ("/flags/", 0)])
+def test_keys_only_read_is_sized_by_the_values_under_its_prefix(prefix, count):
+    rows = [
+        PrefixRow(prefix=name, counts=PrefixCounts(key_count=1500, value_bytes=size))
+        for name, size in [("/jobs/", 29 * MIB), ("/flags/", 50_000)]
+    ]
+    table = PrefixTable(rows=rows, total=PrefixCounts())
+    keys = replace(KeyTally().facts(), prefixes=table, live_bytes=29 * MIB)
+    assert len(causes(replace(listed_keys(prefix=prefix), keys=keys))) == count
+
+
+def test_remedy_for_ranges_in_kubernetes_also_covers_direct_clients():
+    evidence = listed_keys(prefix="/registry")
+    context = replace(evidence.context, kubernetes="its keys are under /registry")
+    remedy = first(replace(evidence, context=context)).steps[0].text
+    assert "audit log" in remedy
+    assert "calls etcd directly" in remedy
 
 
 @pytest.mark.parametrize(

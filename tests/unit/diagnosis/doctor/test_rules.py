@@ -257,7 +257,7 @@ def test_promised_raft_log_saving_does_not_exceed_what_the_advised_flags_free(se
     finding = raft_finding(version, chunks)
     if finding.condition == "only by changing the client":
         assert version == "3.4.23"  # the others have a flag for catch-up entries
-        assert "smaller values" in finding.steps[-1].text
+        assert "smaller values" in finding.steps[0].text
     else:
         kept = LogLength.of(release_of(version), {}).with_flags(finding.flags)
         freed = sum(chunks[kept.catch_up_count // 100 :]) * MIB

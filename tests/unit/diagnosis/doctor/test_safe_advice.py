@@ -51,7 +51,9 @@ def test_memory_limit_advised_after_the_fixes_allows_for_sending_a_snapshot():
 def test_doctor_advises_a_client_change_not_fewer_catch_up_entries_under_heavy_load():
     finding = first(scraped(**LARGE_WRITES, peers=2, uptime_s=4))
     assert CATCH_UP not in finding.command
-    assert "only limits what a restart reads" in finding.price
+    client, flags = finding.steps
+    assert "smaller values" in client.text
+    assert "only limits what a restart reads" in flags.precondition
     assert "Do not lower the catch-up entries" in finding.price
     assert finding.condition == "only by changing the client"
 

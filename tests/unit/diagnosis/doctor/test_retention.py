@@ -1,0 +1,88 @@
+"""The advised retention fits the write rate and the quota."""
+
+import re
+from random import Random
+
+import pytest
+
+import miniet
+from miniet.common.units import MIB, parse_seconds
+from tests.unit.diagnosis.doctor.members import configured, first, page, scraped
+
+ALARM = 'etcd_debugging_server_alarms{alarm_type="NOSPACE",server_id="1"}'
+
+
+def filled(quota_mib, uptime_s, *, share=1.0, flags=None):
+    """Return a member whose history took `share` of its quota in `uptime_s`."""
+    db_mib = share * quota_mib
+    series = {"etcd_server_quota_backend_bytes": quota_mib * MIB, ALARM: int(share)}
+    evidence = scraped(
+        db=db_mib,
+        keys=3,
+        puts=round(db_mib * MIB / 32_768),
+        put_bytes=round(db_mib * MIB * 30_000 / 32_768),
+        uptime_s=uptime_s,
+        series=series,
+    )
+    return configured(evidence, flags or {})
+
+
+def advised_s(finding):
+    return parse_seconds(re.search(r"retention=(\w+)", finding.command)[1])
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_retention_fits_the_quota_or_the_evidence_says_that_none_does(seed):
+    rng = Random(seed)
+    quota_mib, share = rng.choice([128, 2048, 8192]), rng.choice([0.6, 0.9, 1])
+    fill_s = round(10 ** rng.uniform(1, 5))
+    findings = miniet.diagnose(filled(quota_mib, share * fill_s, share=share)).findings
+    [finding] = [each for each in findings if "retention" in each.command]
+    evidence, kept_s = " ".join(finding.evidence), 2 * advised_s(finding)
+    if "No retention" in evidence:
+        assert fill_s < 330
+        assert ("NOSPACE will" in evidence) == (fill_s < 120)
+    else:
+        assert 2 * kept_s < fill_s
+        assert kept_s == 7200 or fill_s < 7 * kept_s  # not needlessly short
+    if kept_s < 7200:
+        number, unit = re.search(r"within ([\d.]+) (s|m|h)", evidence).groups()
+        assert parse_seconds(number + unit) == pytest.approx(fill_s, rel=0.3)
+
+
+@pytest.mark.parametrize(("quota_mib", "is_offered"), [(64, True), (2048, False)])
+def test_larger_quota_is_offered_only_up_to_the_recommended_8_gib(
+    quota_mib, is_offered
+):
+    found = re.search(r"to at least (\d+) \(", page(filled(quota_mib, 10)))
+    assert bool(found) == is_offered
+    assert not found or int(found[1]) > 2 * 120 * quota_mib * MIB / 10
+
+
+def test_time_to_fill_the_quota_is_stated_once():
+    assert page(filled(2048, 10)).count("fills the quota") == 1
+
+
+def test_retention_is_an_hour_if_the_write_rate_is_unknown():
+    finding = first(filled(64, 0))
+    assert advised_s(finding) == 3600
+    assert "which must fit the quota" in finding.steps[-1].precondition
+
+
+@pytest.mark.parametrize(
+    ("mode", "retention", "uptime_s", "advice"),
+    [
+        ("periodic", "168", 2000, "lower auto-compaction-retention to 5m."),
+        ("periodic", "2m", 2000, "lower auto-compaction-retention."),
+        ("periodic", "30s", 10, "lower auto-compaction-retention."),
+        ("revision", "1000", 2000, "lower auto-compaction-retention."),
+        ("revision", "1000", 400, "mode=periodic --auto-compaction-retention=1m"),
+        ("revision", "3h", 2000, "mode=periodic --auto-compaction-retention=5m"),
+        ("revision", "3h", 10**6, "mode=periodic --auto-compaction-retention=3h"),
+    ],
+)
+def test_present_retention_is_shortened_only_if_it_is_too_long(
+    mode, retention, uptime_s, advice
+):
+    flags = {"auto-compaction-mode": mode, "auto-compaction-retention": retention}
+    assert first(filled(64, uptime_s, flags=flags)).steps[-1].text.endswith(advice)
