@@ -80,10 +80,13 @@ class Causes:
         if result.is_estimated_maximum(_RAFT):
             amount = f"about {rough_size(rise_bytes)}"
         is_truncated = result.event_count(TRUNCATION) > 0
-        largest = max(usage.logged, usage.logged_at_peak, key=_total)
-        writers = main_writers(
-            largest if is_truncated else self._entry_sizes(), rise_bytes
-        )
+        amounts = self._entry_sizes()
+        if is_truncated:
+            amounts = max(usage.logged, usage.logged_at_peak, key=_total)
+        # Writes that only replaced older entries added nothing. Their keys are unknown,
+        # so the named keys must also make up for all of those bytes.
+        replaced_bytes = max(_total(amounts) - rise_bytes, 0) * is_truncated
+        writers = main_writers(amounts, rise_bytes + 2 * replaced_bytes)
         sentences = [
             f"The raft log grew by {'up to ' * is_truncated}{amount}"
             f"{mostly_from(writers)}.",

@@ -71,7 +71,9 @@ class Counters:
         self._keys_bytes = self.overlapped_bytes = 0
         self._traffic = member.call_metrics.received_bytes_total, 0
         self.events: Mapping[str, int] = self._read_events()
-        self._closed_before_request = self.events[marks.CLOSE]
+        # The number of connections at the last request, and the number of watchers that
+        # had closed before that number fell.
+        self._connection_count, self._early_close_count = 0, self.events[marks.CLOSE]
         self.is_idle, self._is_deleting, self._is_scanning = True, False, False
         self._live_count, self._scanned_count = 0, member.backend.batch_tx.scanned_count
 
@@ -92,7 +94,9 @@ class Counters:
         if calls.requests_in_flight > 1:
             self.overlapped_bytes += traffic[0] - self._traffic[0]
         if traffic[0] != self._traffic[0]:
-            self._closed_before_request = self.events[marks.CLOSE]
+            self._connection_count = self._clients.count
+        if self._clients.count >= self._connection_count:
+            self._early_close_count = self._engine.watch.places.closed_total
         self._traffic = traffic
         engine, levels, is_due = self._engine, self._read_levels(), False
         if levels != self._levels:
@@ -114,8 +118,8 @@ class Counters:
 
     @property
     def late_close_count(self) -> int:
-        """The number of watchers that have closed since the last request arrived."""
-        return self.events[marks.CLOSE] - self._closed_before_request
+        """How many watchers closed with their connections after the last request."""
+        return self.events[marks.CLOSE] - self._early_close_count
 
     def state(self) -> object:
         """Return a value to compare with an earlier one, to detect server activity.

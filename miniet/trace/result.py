@@ -15,7 +15,7 @@ from miniet.trace.peak import Peak
 from miniet.trace.samples import BACKEND_ROWS, HEAP, Samples
 from miniet.trace.usage import Usage
 
-_EXIT_S = 1.0
+_EXIT_S = 0.5
 """The server notices within this time that a program has exited."""
 
 
@@ -42,7 +42,7 @@ class Result:
     """Number of tombstones that the last compaction kept, because they are at its
     revision."""
     late_close_count: int = 0
-    """Number of watchers that closed after the last request."""
+    """Number of watchers that closed with their connections after the last request."""
 
     @cached_property
     def key_rows(self) -> list[KeyRow]:
@@ -75,7 +75,7 @@ class Result:
     def without_exit_marks(self) -> "Result":
         """Remove the marks of watchers that closed because the traced program exited.
 
-        Those watchers closed after the last request, and just before the trace ended.
+        Their connections closed after the last request, just before the trace ended.
         This changes the samples in place.
         """
         count, later_s = self.late_close_count, self.samples.all[-1].time_s

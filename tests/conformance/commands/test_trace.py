@@ -46,11 +46,15 @@ from miniet.client import EtcdClient
 url, action = os.environ["ETCDCTL_ENDPOINTS"], sys.argv[1]
 client, other = EtcdClient(url), EtcdClient(url)
 watches = [each.watch("key") for each in (client, client, other)]
-if action != "exit":
+if action == "close":
     other.close()
     while b"watcher_total 2" not in urlopen(f"{url}/metrics").read():
         time.sleep(0.01)
 client.put("last")
+if action == "cancel":
+    watches[0].cancel()
+    while b"watcher_total 2" not in urlopen(f"{url}/metrics").read():
+        time.sleep(0.01)
 os._exit(0)
 """
 
@@ -87,7 +91,8 @@ def test_trace_passes_on_stdin_and_the_exit_status_and_reports_even_on_failure()
 
 
 @pytest.mark.parametrize(
-    ("action", "marks"), [("exit", []), ("close", ["watcher closes"])]
+    ("action", "marks"),
+    [("exit", []), ("close", ["watcher closes"]), ("cancel", ["watcher closes"])],
 )
 def test_trace_marks_only_the_watchers_that_close_before_the_command_exits(
     action, marks

@@ -439,6 +439,16 @@ def test_raft_log_growth_from_many_tiny_writes_is_not_blamed_on_one_larger_value
     assert ", mostly from /beat." in Causes(result_of(trace)).raft_log()
 
 
+def test_writes_that_only_replace_older_entries_are_not_blamed_alone_for_growth():
+    with miniet.Server(snapshot_count=10, snapshot_catchup_entries=200) as etcd:
+        steady = [(b"/steady", bytes(2000))]
+        etcd.client().put_all(steady * 220, in_flight=1)
+        with etcd.trace_memory() as trace:
+            etcd.client().put_all(steady * 150, in_flight=1)
+            etcd.client().put_all([(b"/big", bytes(50_000))] * 3, in_flight=1)
+    assert "/big" in Causes(result_of(trace)).raft_log()
+
+
 def test_raft_log_never_holds_more_entries_than_the_summary_states():
     settings = {"snapshot_count": 10, "snapshot_catchup_entries": 20}
     with miniet.Server(**settings) as etcd, etcd.trace_memory() as trace:

@@ -361,8 +361,8 @@ MUTATIONS = (
         name="trace/keys-peak",
         breaks="the keys of the log's peak are not named",
         file="miniet/trace/causes.py",
-        old="_total(peak) > 2 * _total(held)",
-        new="False",
+        old="max(usage.logged, usage.logged_at_peak, key=_total)",
+        new="usage.logged",
     ),
     _fan_out(
         name="trace/fan-out-low",
