@@ -430,7 +430,11 @@ class Facts(RaftFacts):
         return 0
 
     def listed_bytes(self, group: RequestGroup) -> int:
-        """Estimate the size of the values whose keys one logged read returned."""
+        """Estimate the size of the values whose keys one logged read returned.
+
+        Without key sizes, the result is a lower bound: each revision that the read did
+        not return may be as large as a request.
+        """
         keys, prefix = self.evidence.keys, group.prefix
         rows = [
             row.counts
@@ -438,10 +442,11 @@ class Facts(RaftFacts):
             if row.prefix.startswith(prefix)
             or prefix.startswith(row.prefix.rstrip("*"))
         ]
-        each = self.mean_record_bytes
+        count, stored = group.response_count_max, self.counts.index_revision_count
         if key_count := sum(row.key_count for row in rows):
-            each = sum(row.value_bytes for row in rows) // key_count
-        return group.response_count_max * each
+            return count * sum(row.value_bytes for row in rows) // key_count
+        others = max(0, stored - count) * self.request_bytes_max
+        return max(0, stored * self.mean_record_bytes - others)
 
     @property
     def profiled_discarded_bytes(self) -> int:

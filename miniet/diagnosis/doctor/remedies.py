@@ -13,13 +13,14 @@
 
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
 from miniet.common.commands import Etcdctl, command
-from miniet.common.units import MIB, counted, format_seconds
+from miniet.common.units import MIB, counted, format_seconds, parse_seconds
 from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.finding import How, Step, by_hand, run, run_at_server
-from miniet.diagnosis.doctor.retention import HOUR_S, fitting_retention, retention_s
+from miniet.diagnosis.doctor.retention import HOUR_S, fitting_retention
 from miniet.diagnosis.doctor.setting_forms import Settings, setting_steps
 from miniet.diagnosis.evidence import etcd_flags
 from miniet.diagnosis.evidence.series import ALARM
@@ -83,16 +84,25 @@ def compact(case: Case, revision: int | None = None) -> list[Step]:
     return [*backup(case), run(compaction, side_effect=effect)]
 
 
-def regular_compaction(case: Case, quota_bytes: int = 0) -> Change | None:
+def regular_compaction(
+    case: Case, quota_bytes: int = 0, *, has_filled: bool = False
+) -> Change | None:
     """Return the change that keeps history short; None if Kubernetes already does.
 
     Args:
         quota_bytes: the quota that the history must fit into; 0 if it is unknown.
+        has_filled: whether the backend has reached its quota, or is close to it.
     """
-    facts, fitting = case.facts, fitting_retention(case, quota_bytes)
+    facts = case.facts
     retention = facts.setting("auto-compaction-retention")
     counts_revisions = facts.setting("auto-compaction-mode") == "revision"
-    advised = format_seconds(fitting.seconds)
+    chosen_s = 0.0
+    if not (counts_revisions and retention.isdecimal()):
+        with suppress(ValueError):
+            chosen_s = parse_seconds(retention, HOUR_S)
+    fitting = fitting_retention(case, quota_bytes, chosen_s)
+    is_shorter = fitting.seconds < chosen_s
+    advised = format_seconds(min(fitting.seconds, HOUR_S))
     if case.evidence.context.kubernetes:
         check = (
             "kube-apiserver should compact every 5 minutes: check its "
@@ -102,7 +112,7 @@ def regular_compaction(case: Case, quota_bytes: int = 0) -> Change | None:
     if retention in ("", "0", "0s"):
         if facts.compacts_regularly:
             return Change("To keep less history, make the client compact sooner.")
-        minutes = counted(fitting.seconds // 60, "minute")
+        minutes = counted(round(fitting.seconds / 60), "minute")
         age = minutes if fitting.seconds < HOUR_S else "an hour"
         why = f"From now on, let etcd discard revisions that are older than {age}."
         written = etcd_flags.Settings.of_configuration(case.evidence.configuration)
@@ -116,20 +126,24 @@ def regular_compaction(case: Case, quota_bytes: int = 0) -> Change | None:
             f"In revision mode, etcd reads auto-compaction-retention={retention} as "
             "billions of revisions and never compacts."
         )
-        advised = advised if fitting.reason else retention
+        advised = advised if is_shorter else retention
     elif counts_revisions and fitting.seconds < _REVISION_MODE_INTERVAL_S:
         why = "In revision mode, etcd compacts only every 5 minutes."
     else:
         kept = retention
         if retention.isdecimal():
             kept = counted(int(retention), "revision" if counts_revisions else "hour")
-        is_too_long = fitting.reason and fitting.seconds < (retention_s(case) or 0)
         advice = "To keep less, lower auto-compaction-retention"
-        advice += f" to {advised}." if is_too_long else "."
+        advice += f" to {advised}." if is_shorter else "."
         reason = "" if counts_revisions else fitting.reason
         return Change(f"etcd keeps {kept} of history. {advice}", reason=reason)
     # Set the mode too: in revision mode, etcd reads 1h as 3.6e12 revisions.
     flags = {"auto-compaction-mode": "periodic", "auto-compaction-retention": advised}
+    if has_filled and fitting.fits:
+        # The mean write rate is unknown for files, and too low after a long idle time.
+        why += (
+            " History then spans up to twice the retention, which must fit the quota."
+        )
     return Change(why, flags, fitting.reason)
 
 

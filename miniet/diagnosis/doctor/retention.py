@@ -4,7 +4,7 @@ import re
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from math import ceil
+from math import ceil, inf
 
 from miniet.common.units import MIB, duration, parse_seconds, rough_size, size
 from miniet.diagnosis.doctor.case import Case
@@ -27,16 +27,18 @@ _MEASURED_SHARE = 0.1
 """Even a few writes show the write rate, if they take this share of the quota."""
 _SETTING = re.compile(r"compaction.?retention\W+(\d[\w.]*)", re.IGNORECASE)
 """Matches the retention in a flag, an environment variable or a config file."""
-_AT_MEAN_RATE = "If writes continue at their mean rate since startup, history"
+_AT_MEAN_RATE = "If writes continue at their mean rate since startup"
 
 
 @dataclass(frozen=True, slots=True)
 class Retention:
     """The retention to advise."""
 
-    seconds: int = HOUR_S
+    seconds: float
     reason: str = ""
-    """Sentences on why an hour is too long, or on why no retention is short enough."""
+    """Sentences on the write rate, if the usual or chosen retention is too long."""
+    fits: bool = True
+    """False if even `seconds`, the shortest retention to advise, is too long."""
 
 
 def retention_s(case: Case) -> float | None:
@@ -52,45 +54,71 @@ def retention_s(case: Case) -> float | None:
 
 def advised_retention_s(case: Case, findings: Sequence[Finding]) -> float | None:
     """Return the retention once the findings' steps are done."""
-    for finding in findings:
-        if found := _SETTING.search(finding.command):
-            with suppress(ValueError):
-                return parse_seconds(found[1], HOUR_S)
-    return retention_s(case)
+    return next(filter(None, map(_retention_in, findings)), retention_s(case))
 
 
-def fitting_retention(case: Case, quota_bytes: int) -> Retention:
-    """Return the longest retention, up to an hour, whose history fits into the quota.
+def retention_rank(finding: Finding) -> tuple[bool, float]:
+    """Return a sort key: findings that fit the retention to a high rate come first."""
+    has_rate = any(_AT_MEAN_RATE in text for text in finding.evidence)
+    return (False, _retention_in(finding) or inf) if has_rate else (True, inf)
 
-    It is an hour if the write rate is unknown, or if `quota_bytes` is not positive.
+
+def _retention_in(finding: Finding) -> float | None:
+    found = _SETTING.search(finding.command)
+    with suppress(ValueError):
+        return parse_seconds(found[1], HOUR_S) if found else None
+    return None
+
+
+def fitting_retention(case: Case, quota_bytes: int, chosen_s: float = 0) -> Retention:
+    """Return the longest retention whose history fits into the quota.
+
+    Args:
+        quota_bytes: not positive if the quota is unknown or disabled.
+        chosen_s: the retention that the user has chosen; 0 stands for an hour. The
+            result is never longer, and equals it if the write rate is unknown.
     """
     facts, rate = case.facts, _history_bytes_per_s(case)
-    is_measured = facts.put_bytes >= _MEASURED_SHARE * quota_bytes
-    if quota_bytes <= 0 or not (rate and (is_measured or facts.knows_mean_write)):
-        return Retention()
+    longest = chosen_s or HOUR_S
+    candidates = [longest, *(each for each in _RETENTIONS_S if each < longest)]
 
     def needed_bytes(retention: float) -> float:
         history = BURST_FACTOR * rate * kept_s(case, retention)
         return (facts.live_data_bytes + history) / QUOTA_SHARE
 
-    fitting = [each for each in _RETENTIONS_S if needed_bytes(each) <= quota_bytes]
-    seconds, present = max(fitting, default=_RETENTIONS_S[-1]), retention_s(case)
-    if seconds == HOUR_S or (present and needed_bytes(present) <= quota_bytes):
-        return Retention(seconds)
+    if not _knows_rate(case, quota_bytes) or needed_bytes(longest) <= quota_bytes:
+        return Retention(longest)
     reason = f"{_filling(case, quota_bytes)}."
-    if not fitting:
-        remedy, needed = "write less", ceil(needed_bytes(seconds) / MIB) * MIB
-        if needed <= QUOTA_BYTES_MAX:
-            remedy += (
-                f", or also set quota-backend-bytes to at least {needed} "
-                f"({needed // MIB} MiB), which needs more memory"
-            )
-        is_sure = facts.live_data_bytes + rate * kept_s(case, seconds) > quota_bytes
-        reason += (
-            " No retention of a minute or more is safe at that rate. Even after these "
-            f"steps, NOSPACE {'will' if is_sure else 'can'} follow unless you {remedy}."
+    for seconds in candidates:
+        if needed_bytes(seconds) <= quota_bytes:
+            return Retention(seconds, reason)
+    shortest, remedy = candidates[-1], "write less"
+    if (needed := ceil(needed_bytes(shortest) / MIB) * MIB) <= QUOTA_BYTES_MAX:
+        remedy += (
+            f", or set quota-backend-bytes to at least {needed} ({needed // MIB} MiB), "
+            "which needs more memory"
         )
-    return Retention(seconds, reason)
+    is_sure = facts.live_data_bytes + rate * kept_s(case, shortest) > quota_bytes
+    reason += (
+        f" At that rate, even a retention of {duration(shortest)} is not safe: "
+        f"NOSPACE {'will' if is_sure else 'can'} follow unless you also {remedy}."
+    )
+    return Retention(shortest, reason, fits=False)
+
+
+def _knows_rate(case: Case, quota_bytes: int) -> bool:
+    """Return whether the history's growth is known well enough to choose a setting."""
+    facts, counts = case.facts, case.facts.counts
+    if quota_bytes <= 0 or not _history_bytes_per_s(case):
+        return False
+    # After a restart, the history may be older, and the puts may have created new keys.
+    # They were mostly rewrites only if they far exceed the live keys.
+    exceeds_live = counts.put_total >= 2 * counts.key_count or (
+        facts.has_key_sizes and facts.put_bytes >= 2 * facts.live_data_bytes
+    )
+    if facts.is_restarted and not exceeds_live:
+        return False
+    return facts.knows_mean_write or facts.put_bytes >= _MEASURED_SHARE * quota_bytes
 
 
 def kept_s(case: Case, retention: float) -> float:
@@ -128,22 +156,30 @@ def growth_note(case: Case, findings: Sequence[Finding]) -> str:
         if any(_AT_MEAN_RATE in text for each in findings for text in each.evidence):
             return ""
         return (
-            f"{_filling(case, quota)}, because etcd keeps it for {period}. In that "
-            "case, write less or compact sooner."
+            f"{_filling(case, quota)}. It is kept for {period}, so write less or "
+            "compact sooner."
         )
     if facts.uptime_s >= kept_s(case, retention):
         return ""
     return (
-        f"{_AT_MEAN_RATE} grows to about {rough_size(history)} in {period}. A "
-        "defragmentation then needs more memory, so diagnose again before one."
+        f"{_AT_MEAN_RATE}, history grows to about {rough_size(history)} in {period}. "
+        "A defragmentation then needs more memory, so diagnose again before one."
     )
 
 
 def _filling(case: Case, quota_bytes: int) -> str:
-    """Return the clause on how soon history fills the room that the live keys leave."""
-    room = quota_bytes - case.facts.live_data_bytes
-    time = duration(max(1, ceil(room / _history_bytes_per_s(case))))
-    return f"{_AT_MEAN_RATE} fills the quota of {size(quota_bytes)} within {time}"
+    """Return the clause on how soon history fills the quota."""
+    facts, rate = case.facts, _history_bytes_per_s(case)
+    whole_s = (quota_bytes - facts.live_data_bytes) / rate
+    text = (
+        f"{_AT_MEAN_RATE} ({duration(facts.uptime_s)} ago), history fills the quota of "
+        f"{size(quota_bytes)} within {duration(max(1, whole_s))} of a full compaction"
+    )
+    # Without any compaction, the present history stays, so less time is left.
+    left_s = (quota_bytes - facts.counts.backend_in_use_bytes) / rate
+    if facts.counts.compact_revision <= 0 and 1 < left_s < QUOTA_SHARE * whole_s:
+        text += f", and {duration(left_s)} from now without one"
+    return text
 
 
 def _history_bytes_per_s(case: Case) -> float:

@@ -192,7 +192,8 @@ class Space:
             is_about_history = self._has_much_history
         if not is_about_history:
             return None
-        return _regular_compaction(self.case, self.later_quota_bytes)
+        quota = self.later_quota_bytes
+        return remedies.regular_compaction(self.case, quota, has_filled=True)
 
     def _quota_at_start(self) -> Change | None:
         """Return the quota change to make before a stopped member starts, if any.
@@ -279,7 +280,7 @@ def steps_without_sizes(case: Case, clear: Sequence[Step]) -> list[Step]:
 
     They end with `clear`, the steps that clear the alarm.
     """
-    retention = _regular_compaction(case, 0)
+    retention = remedies.regular_compaction(case, has_filled=True)
     setting, kind = "--quota-backend-bytes", "flags"
     if case.evidence.configuration.config_file:
         setting, kind = "quota-backend-bytes in the config file", "keys"
@@ -293,20 +294,6 @@ def steps_without_sizes(case: Case, clear: Sequence[Step]) -> list[Step]:
     )
     changes = remedies.apply(case, quota, retention)
     return [*remedies.make_room(case), *_check_size(case, most), *changes, *clear]
-
-
-def _regular_compaction(case: Case, quota_bytes: int) -> Change | None:
-    """Return the change that keeps history short, with the condition for it to work.
-
-    The mean write rate is unknown for files, and too low after a long idle time.
-    """
-    change = remedies.regular_compaction(case, quota_bytes)
-    if change is None or not change.settings:
-        return change
-    condition = (
-        "History then spans up to twice the retention, which must fit the quota."
-    )
-    return replace(change, text=f"{change.text} {condition}")
 
 
 def largest_live_prefixes(case: Case) -> str:

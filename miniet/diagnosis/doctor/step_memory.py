@@ -75,15 +75,17 @@ def with_precondition(
     changed = list(findings)
     for number, finding in enumerate(findings):
         if _restarts(finding) or _defragments(finding) or finding.kind == "v2-store":
-            first, *others = finding.steps
-            text = f"{sentence} {first.precondition}".strip()
-            first = replace(
-                first,
-                precondition=text,
+            steps, first = [*finding.steps], finding.steps[0]
+            # The client change that precedes the raft log flags needs no memory.
+            is_free = not (first.restarts or first.lacks_limit)
+            place = int(finding.kind == "raft-log" and is_free and len(steps) > 1)
+            steps[place] = replace(
+                steps[place],
+                precondition=f"{sentence} {steps[place].precondition}".strip(),
                 demands_limit=demands_limit,
                 limit_request=sentence,
             )
-            changed[number] = replace(finding, steps=[first, *others])
+            changed[number] = replace(finding, steps=steps)
             break
     return changed
 

@@ -8,6 +8,7 @@ from miniet.common.units import MIB, counted, size
 from miniet.diagnosis.doctor.diagnosis import Diagnosis
 from miniet.diagnosis.doctor.finding import Finding
 from miniet.diagnosis.doctor.parts import Part
+from miniet.diagnosis.doctor.retention import retention_rank
 from miniet.diagnosis.evidence.model import Evidence
 from miniet.diagnosis.report.doctor_page import (
     diagnose_again,
@@ -159,7 +160,11 @@ def group_findings(members: Sequence[MemberReport]) -> list[FindingGroup]:
     groups: dict[str, FindingGroup] = {}
     for member, finding in sorted(pairs, key=rank):
         groups.setdefault(finding.kind, []).append((member, finding))
-    return list(groups.values())
+    # A member that has just restarted does not know the write rate. So show the details
+    # of one whose retention fits that rate.
+    for group in groups.values():
+        group.sort(key=lambda pair: retention_rank(pair[1]))
+    return sorted(groups.values(), key=lambda group: rank(group[0]))
 
 
 def found_on(group: FindingGroup) -> Paragraph:

@@ -114,10 +114,10 @@ def raft_log(case: Case) -> Finding | None:
 def _client_first(case: Case, flags: dict[str, int]) -> list[Step]:
     """Return the steps for a raft log that `flags` would hardly shrink."""
     longest = case.facts.log_length.with_flags(flags).longest
-    effect = "The next step only limits what a restart reads from the WAL."
+    effect = "The new flags only limit what a restart reads from the WAL."
     if longest < case.facts.full_log_count:
         effect = (
-            "The next step frees little or nothing now, but limits the log's growth "
+            "The new flags free little or nothing now, but limit the log's growth "
             f"to {number(longest)} entries."
         )
     change = Change(effect, flags) if flags else None

@@ -20,8 +20,6 @@ from miniet.memory.predict.calibration import READ_COPIES
 
 _PAGE_KEY_COUNTS = (500, 200, 100, 50, 20, 10)
 """Page sizes to advise, in keys, starting with the 500 that Kubernetes uses."""
-_WRITE_ALLOCATIONS = 8
-"""A lower bound on the bytes that etcd allocates per byte written; 9.7 was seen."""
 _STAYS = "This finding stays until etcd restarts."
 
 
@@ -59,12 +57,7 @@ def _keys_only_bytes(facts: Facts, group: RequestGroup) -> int:
     is_older = (group.last_s or inf) < facts.total(STARTED)
     if is_older or not (group.is_keys_only and facts.release.reads_values_for_keys):
         return 0
-    # The listed values may be far smaller than the mean. So check that Go has allocated
-    # enough for every logged read, besides what the writes needed.
-    allocated = facts.total("go_memstats_alloc_bytes_total")
-    allocated -= _WRITE_ALLOCATIONS * facts.written_bytes
-    most = min(allocated // group.count, facts.heap_peak_bytes)
-    return max(0, min(facts.listed_bytes(group), most))
+    return min(facts.listed_bytes(group), facts.heap_peak_bytes)
 
 
 def _range_signs(facts: Facts) -> Iterator[str]:

@@ -222,7 +222,7 @@ def test_read_is_diagnosed_by_the_data_it_loads_not_its_response_size(
     assert first(replace(evidence, log=log)).kind == kind
 
 
-def listed_keys(version="3.5.33", *, allocated_mib=1500, age_s=0, prefix="/jobs/"):
+def listed_keys(version="3.5.33", *, key_count=1500, age_s=0, prefix="/jobs/"):
     """Return a member that has logged 40 keys-only reads of 1,500 values of 20 kB."""
     reads = RequestGroup(
         message="took too long",
@@ -236,10 +236,9 @@ def listed_keys(version="3.5.33", *, allocated_mib=1500, age_s=0, prefix="/jobs/
     )
     evidence = scraped(
         version,
-        **{"live": 38, "freed": 30, "db": 36, "keys": 1500, "puts": 1500},
+        **{"live": 38, "freed": 30, "db": 36, "keys": key_count, "puts": key_count},
         put_bytes=29 * MIB,
         uptime_s=20,
-        series={"go_memstats_alloc_bytes_total": allocated_mib * MIB},
     )
     return logged(evidence, requests=[reads])
 
@@ -249,7 +248,7 @@ def listed_keys(version="3.5.33", *, allocated_mib=1500, age_s=0, prefix="/jobs/
     [
         ({}, True),
         ({"version": "3.7.1"}, False),  # it loads no values for keys_only
-        ({"allocated_mib": 300}, False),  # so the listed values must be small
+        ({"key_count": 1600}, False),  # the other keys may hold all the bytes
         ({"age_s": 60}, False),  # the reads ended before the startup
     ],
 )

@@ -7,6 +7,8 @@ import pytest
 
 import miniet
 from miniet.common.units import MIB, parse_seconds
+from miniet.diagnosis.report import text
+from miniet.diagnosis.report.cluster_page import MemberReport, cluster_page
 from tests.unit.diagnosis.doctor.members import configured, first, page, scraped
 
 ALARM = 'etcd_debugging_server_alarms{alarm_type="NOSPACE",server_id="1"}'
@@ -39,7 +41,7 @@ def test_retention_fits_the_quota_or_the_evidence_says_that_none_does(seed):
     findings = miniet.diagnose(filled(quota_mib, share * fill_s, share=share)).findings
     [finding] = [each for each in findings if "retention" in each.command]
     evidence, kept_s = " ".join(finding.evidence), 2 * advised_s(finding)
-    if "No retention" in evidence:
+    if "is not safe" in evidence:
         assert fill_s < 330
         assert ("NOSPACE will" in evidence) == (fill_s < 120)
     else:
@@ -59,6 +61,40 @@ def test_larger_quota_is_offered_only_up_to_the_recommended_8_gib(
     assert not found or int(found[1]) > 2 * 120 * quota_mib * MIB / 10
 
 
+def test_nospace_is_not_certain_if_a_short_present_retention_fits_the_mean_rate():
+    report = page(filled(64, 28, flags={"auto-compaction-retention": "10s"}))
+    assert "even a retention of 10 s is not safe: NOSPACE can follow" in report
+
+
+def test_time_left_excludes_the_history_that_is_already_stored():
+    report = page(filled(2048, 900, share=0.9))
+    assert "within 18 min of a full compaction, and 107 s from now without" in report
+
+
+@pytest.mark.parametrize(("key_count", "retention_s"), [(801, 3600), (3, 60)])
+def test_puts_after_a_restart_shorten_the_retention_only_if_they_are_rewrites(
+    key_count, retention_s
+):
+    evidence = scraped(
+        db=120,
+        keys=key_count,
+        puts=800,
+        put_bytes=80 * MIB,
+        revision=2801,
+        uptime_s=10,
+        series={"etcd_server_quota_backend_bytes": 128 * MIB},
+    )
+    assert advised_s(first(evidence)) == retention_s
+
+
+def test_cluster_report_has_the_retention_of_a_member_that_knows_the_write_rate():
+    busy, restarted = filled(1024, 10, share=0.3), filled(1024, 0, share=0.31)
+    members = [MemberReport(each, miniet.diagnose(each)) for each in (busy, restarted)]
+    report = " ".join(text.write(cluster_page(members)).split())
+    assert "--auto-compaction-retention=1m" in report
+    assert "NOSPACE will follow" in report
+
+
 def test_time_to_fill_the_quota_is_stated_once():
     assert page(filled(2048, 10)).count("fills the quota") == 1
 
@@ -75,6 +111,9 @@ def test_retention_is_an_hour_if_the_write_rate_is_unknown():
         ("periodic", "168", 2000, "lower auto-compaction-retention to 5m."),
         ("periodic", "2m", 2000, "lower auto-compaction-retention."),
         ("periodic", "30s", 10, "lower auto-compaction-retention."),
+        ("periodic", "72h", 10**5, "lower auto-compaction-retention to 1h."),
+        ("revision", "2m", 2000, "mode=periodic --auto-compaction-retention=2m"),
+        ("revision", "10s", 10, "mode=periodic --auto-compaction-retention=10s"),
         ("revision", "1000", 2000, "lower auto-compaction-retention."),
         ("revision", "1000", 400, "mode=periodic --auto-compaction-retention=1m"),
         ("revision", "3h", 2000, "mode=periodic --auto-compaction-retention=5m"),

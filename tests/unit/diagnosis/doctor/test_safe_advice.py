@@ -53,7 +53,8 @@ def test_doctor_advises_a_client_change_not_fewer_catch_up_entries_under_heavy_l
     assert CATCH_UP not in finding.command
     client, flags = finding.steps
     assert "smaller values" in client.text
-    assert "only limits what a restart reads" in flags.precondition
+    assert "only limit what a restart reads" in flags.precondition
+    assert not client.precondition
     assert "Do not lower the catch-up entries" in finding.price
     assert finding.condition == "only by changing the client"
 

@@ -166,7 +166,7 @@ def test_report_explains_why_revisions_outlive_the_advised_retention():
     evidence = limited(writes(125, MIB, live=135, db=126, uptime_s=5), 400)
     text = " ".join(page(evidence, is_brief=True).split())
     assert "2.0 h (the retention of 60 min plus one compaction interval)" in text
-    assert re.search(r"fills the quota of 2048.0 MiB within \d\d s,", text)
+    assert re.search(r"fills the quota of 2048.0 MiB within \d\d s of", text)
 
 
 @pytest.mark.parametrize("effect", ["restarts", "defragments"])
