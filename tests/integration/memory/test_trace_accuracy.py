@@ -26,6 +26,7 @@ from miniet.common.units import KIB, MIB, signed_size
 from miniet.diagnosis.evidence import read_capture, set_tracing
 from miniet.memory.components import Component
 from miniet.pb import rpc_pb2
+from miniet.trace.usage import Usage
 from tests.integration.memory.key_loads import page_notes_of
 from tests.support.nursery import ForkedServed
 from tests.support.served import wait_until
@@ -400,6 +401,12 @@ def test_trace_pickled_without_the_fields_of_0_16_prints_the_same():
     for gauge in "LeaseKeepAlive", "Health.Watch":
         del result.first[gauge], result.highest[gauge]
     assert str(pickle.loads(pickle.dumps(old))) == str(trace)
+
+
+def test_usage_loads_the_pickled_state_of_its_released_class_with_slots():
+    usage = Usage.__new__(Usage)
+    usage.__setstate__((None, {"records": {}, "put_bytes": 7}))
+    assert (usage.put_bytes, usage.sent_events.total) == (7, 0)
 
 
 @pytest.mark.extended
