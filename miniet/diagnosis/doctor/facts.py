@@ -430,10 +430,9 @@ class Facts(RaftFacts):
         return 0
 
     def listed_bytes(self, group: RequestGroup) -> int:
-        """Estimate the size of the values whose keys one logged read returned.
+        """Return a lower bound on the values whose keys one logged read returned.
 
-        Without key sizes, the result is a lower bound: each revision that the read did
-        not return may be as large as a request.
+        It assumes that all other values in the read's prefixes are the largest ones.
         """
         keys, prefix = self.evidence.keys, group.prefix
         rows = [
@@ -442,11 +441,14 @@ class Facts(RaftFacts):
             if row.prefix.startswith(prefix)
             or prefix.startswith(row.prefix.rstrip("*"))
         ]
-        count, stored = group.response_count_max, self.counts.index_revision_count
-        if key_count := sum(row.key_count for row in rows):
-            return count * sum(row.value_bytes for row in rows) // key_count
-        others = max(0, stored - count) * self.request_bytes_max
-        return max(0, stored * self.mean_record_bytes - others)
+        if rows:
+            count = sum(row.key_count for row in rows)
+            total = sum(row.value_bytes for row in rows)
+            largest = max((key.value_bytes for key in self.largest_keys), default=total)
+        else:
+            count, largest = self.counts.index_revision_count, self.request_bytes_max
+            total = count * self.mean_record_bytes
+        return max(0, total - max(0, count - group.response_count_max) * largest)
 
     @property
     def profiled_discarded_bytes(self) -> int:

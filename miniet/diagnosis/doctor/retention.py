@@ -25,6 +25,8 @@ _RETENTIONS_S = (HOUR_S, 1800, 900, 600, 300, 120, 60)
 an ordinary restart."""
 _MEASURED_SHARE = 0.1
 """Even a few writes show the write rate, if they take this share of the quota."""
+_SERVED_SHARE = 0.25
+"""A member that got this share of its puts from clients was not just catching up."""
 _SETTING = re.compile(r"compaction.?retention\W+(\d[\w.]*)", re.IGNORECASE)
 """Matches the retention in a flag, an environment variable or a config file."""
 _AT_MEAN_RATE = "If writes continue at their mean rate since startup"
@@ -57,10 +59,15 @@ def advised_retention_s(case: Case, findings: Sequence[Finding]) -> float | None
     return next(filter(None, map(_retention_in, findings)), retention_s(case))
 
 
+def warns_of_quota(finding: Finding) -> bool:
+    """Return whether a finding states how soon history fills the quota."""
+    return any(_AT_MEAN_RATE in text for text in finding.evidence)
+
+
 def retention_rank(finding: Finding) -> tuple[bool, float]:
     """Return a sort key: findings that fit the retention to a high rate come first."""
-    has_rate = any(_AT_MEAN_RATE in text for text in finding.evidence)
-    return (False, _retention_in(finding) or inf) if has_rate else (True, inf)
+    warns = warns_of_quota(finding)
+    return (False, _retention_in(finding) or inf) if warns else (True, inf)
 
 
 def _retention_in(finding: Finding) -> float | None:
@@ -83,7 +90,9 @@ def fitting_retention(case: Case, quota_bytes: int, chosen_s: float = 0) -> Rete
     candidates = [longest, *(each for each in _RETENTIONS_S if each < longest)]
 
     def needed_bytes(retention: float) -> float:
-        history = BURST_FACTOR * rate * kept_s(case, retention)
+        # A retention that the user has chosen needs no reserve for bursts to be kept.
+        factor = 1 if retention == chosen_s else BURST_FACTOR
+        history = factor * rate * kept_s(case, retention)
         return (facts.live_data_bytes + history) / QUOTA_SHARE
 
     if not _knows_rate(case, quota_bytes) or needed_bytes(longest) <= quota_bytes:
@@ -117,6 +126,10 @@ def _knows_rate(case: Case, quota_bytes: int) -> bool:
         facts.has_key_sizes and facts.put_bytes >= 2 * facts.live_data_bytes
     )
     if facts.is_restarted and not exceeds_live:
+        return False
+    # A follower that catches up applies the writes of its whole downtime at once.
+    serves_writes = facts.write_call_count >= _SERVED_SHARE * counts.put_total
+    if facts.has_peers and facts.is_just_restarted and not serves_writes:
         return False
     return facts.knows_mean_write or facts.put_bytes >= _MEASURED_SHARE * quota_bytes
 
@@ -153,7 +166,7 @@ def growth_note(case: Case, findings: Sequence[Finding]) -> str:
     period, quota = duration(kept_s(case, retention)), _quota_bytes(case)
     period += f" (the retention of {duration(retention)} plus one compaction interval)"
     if 0 < quota <= facts.live_data_bytes + history:
-        if any(_AT_MEAN_RATE in text for each in findings for text in each.evidence):
+        if any(map(warns_of_quota, findings)):
             return ""
         return (
             f"{_filling(case, quota)}. It is kept for {period}, so write less or "
@@ -172,13 +185,19 @@ def _filling(case: Case, quota_bytes: int) -> str:
     facts, rate = case.facts, _history_bytes_per_s(case)
     whole_s = (quota_bytes - facts.live_data_bytes) / rate
     text = (
-        f"{_AT_MEAN_RATE} ({duration(facts.uptime_s)} ago), history fills the quota of "
-        f"{size(quota_bytes)} within {duration(max(1, whole_s))} of a full compaction"
+        f"{_AT_MEAN_RATE} (measured over {duration(facts.uptime_s)}), history fills "
+        f"the quota of {size(quota_bytes)} within {duration(max(1, whole_s))} "
+        "of a full compaction"
     )
     # Without any compaction, the present history stays, so less time is left.
     left_s = (quota_bytes - facts.counts.backend_in_use_bytes) / rate
-    if facts.counts.compact_revision <= 0 and 1 < left_s < QUOTA_SHARE * whole_s:
-        text += f", and {duration(left_s)} from now without one"
+    has_room = facts.counts.backend_size_bytes + facts.request_bytes_max < quota_bytes
+    if (
+        facts.counts.compact_revision <= 0
+        and has_room
+        and left_s < QUOTA_SHARE * whole_s
+    ):
+        text += f", and {duration(max(1, left_s))} from now without one"
     return text
 
 

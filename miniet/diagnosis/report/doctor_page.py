@@ -8,6 +8,7 @@ from miniet.diagnosis.doctor.finding import Confidence, Finding, How, Severity
 from miniet.diagnosis.doctor.ledger import Ledger
 from miniet.diagnosis.doctor.limit import LIMIT_KINDS, limit_text
 from miniet.diagnosis.doctor.parts import Part, rough_part
+from miniet.diagnosis.doctor.retention import warns_of_quota
 from miniet.diagnosis.doctor.thresholds import NOISE_BYTES
 from miniet.diagnosis.report.document import (
     Bar,
@@ -117,7 +118,8 @@ def doctor_page(
     others = []
     for number, finding in enumerate(findings, 1):
         title = numbered_title(number, finding)
-        if number <= WHOLE_COUNT or finding.kind == "unexplained" or not is_brief:
+        is_needed = finding.kind == "unexplained" or warns_of_quota(finding)
+        if number <= WHOLE_COUNT or is_needed or not is_brief:
             blocks.append(Heading(title))
             blocks += finding_blocks(finding, capture, is_brief=is_brief)
         else:

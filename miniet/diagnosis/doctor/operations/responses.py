@@ -53,7 +53,7 @@ def _ranges(facts: Facts) -> Activity:
 
 
 def _keys_only_bytes(facts: Facts, group: RequestGroup) -> int:
-    """Estimate the values that one keys-only read of this process loaded; else 0."""
+    """Return the bytes that one keys-only read loaded since startup, or 0."""
     is_older = (group.last_s or inf) < facts.total(STARTED)
     if is_older or not (group.is_keys_only and facts.release.reads_values_for_keys):
         return 0

@@ -256,11 +256,17 @@ def test_logged_keys_only_reads_are_reported_without_a_spike(options, is_reporte
     assert causes(listed_keys(**options)) == [("large-ranges", "likely")] * is_reported
 
 
-@pytest.mark.parametrize(("prefix", "count"), [("/jobs/", 1), ("/flags/", 0)])
+@pytest.mark.parametrize(
+    ("prefix", "count"), [("/jobs/", 1), ("/flags/", 0), ("/app/flag-", 0)]
+)
 def test_keys_only_read_is_sized_by_the_values_under_its_prefix(prefix, count):
     rows = [
-        PrefixRow(prefix=name, counts=PrefixCounts(key_count=1500, value_bytes=size))
-        for name, size in [("/jobs/", 29 * MIB), ("/flags/", 50_000)]
+        PrefixRow(prefix=name, counts=PrefixCounts(key_count=n, value_bytes=size))
+        for name, n, size in [
+            ("/jobs/", 1500, 29 * MIB),
+            ("/flags/", 1500, 50_000),
+            ("/app/", 1530, 30 * MIB),
+        ]
     ]
     table = PrefixTable(rows=rows, total=PrefixCounts())
     keys = replace(KeyTally().facts(), prefixes=table, live_bytes=29 * MIB)

@@ -1,6 +1,7 @@
 """The advised retention fits the write rate and the quota."""
 
 import re
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -9,6 +10,7 @@ import miniet
 from miniet.common.units import MIB, parse_seconds
 from miniet.diagnosis.report import text
 from miniet.diagnosis.report.cluster_page import MemberReport, cluster_page
+from miniet.diagnosis.report.doctor_page import doctor_page
 from tests.unit.diagnosis.doctor.members import configured, first, page, scraped
 
 ALARM = 'etcd_debugging_server_alarms{alarm_type="NOSPACE",server_id="1"}'
@@ -61,9 +63,36 @@ def test_larger_quota_is_offered_only_up_to_the_recommended_8_gib(
     assert not found or int(found[1]) > 2 * 120 * quota_mib * MIB / 10
 
 
-def test_nospace_is_not_certain_if_a_short_present_retention_fits_the_mean_rate():
-    report = page(filled(64, 28, flags={"auto-compaction-retention": "10s"}))
-    assert "even a retention of 10 s is not safe: NOSPACE can follow" in report
+@pytest.mark.parametrize(("fill_s", "verb"), [(10, "will"), (21, "can"), (28, None)])
+def test_nospace_warning_uses_the_retention_that_the_user_has_chosen(fill_s, verb):
+    report = page(filled(64, fill_s, flags={"auto-compaction-retention": "10s"}))
+    found = re.search(r"retention of 10 s is not safe: NOSPACE (\w+)", report)
+    assert (found and found[1]) == verb
+    assert ("fills the quota" in report) == bool(verb)
+
+
+@pytest.mark.parametrize(("txn_count", "retention_s"), [(0, 3600), (800, 60)])
+def test_writes_that_a_follower_catches_up_on_are_not_taken_for_its_rate(
+    txn_count, retention_s
+):
+    evidence = scraped(
+        **{"db": 120, "keys": 3, "puts": 800, "revision": 2801, "txns": txn_count},
+        put_bytes=80 * MIB,
+        peers=2,
+        uptime_s=5,
+        series={"etcd_server_quota_backend_bytes": 128 * MIB},
+    )
+    assert advised_s(first(evidence)) == retention_s
+
+
+def test_brief_report_shows_a_low_ranked_finding_that_warns_of_the_quota():
+    evidence = filled(1024, 300, share=0.3)
+    diagnosis = miniet.diagnose(evidence)
+    [history] = diagnosis.findings
+    others = [replace(history, kind="keys", evidence=["Many keys."], steps=[])] * 3
+    diagnosis = replace(diagnosis, findings=[*others, history])
+    report = text.write(doctor_page(evidence.capture, diagnosis, is_brief=True))
+    assert "--auto-compaction-retention=2m" in report
 
 
 def test_time_left_excludes_the_history_that_is_already_stored():
