@@ -10,7 +10,12 @@ from miniet.common.units import MIB, duration, parse_seconds, rough_size, size
 from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.finding import Finding
 from miniet.diagnosis.doctor.rates import BURST_FACTOR
-from miniet.diagnosis.doctor.thresholds import QUOTA_SHARE, WASTE_BYTES_MIN
+from miniet.diagnosis.doctor.thresholds import (
+    JUST_RESTARTED_S,
+    QUOTA_SHARE,
+    ROOMY_SHARE,
+    WASTE_BYTES_MIN,
+)
 from miniet.memory.go_numbers import go_integer
 from miniet.memory.predict.calibration import BATCH_OPERATIONS
 from miniet.memory.predict.planned_member import pair_bytes
@@ -88,21 +93,25 @@ def fitting_retention(case: Case, quota_bytes: int, chosen_s: float = 0) -> Rete
     facts, rate = case.facts, _history_bytes_per_s(case)
     longest = chosen_s or HOUR_S
     candidates = [longest, *(each for each in _RETENTIONS_S if each < longest)]
+    # The steps raise the quota if the live keys take more than `ROOMY_SHARE` of it.
+    live_bytes = min(facts.live_data_bytes, ROOMY_SHARE * quota_bytes)
+    room_bytes = QUOTA_SHARE * quota_bytes - live_bytes
 
-    def needed_bytes(retention: float) -> float:
-        # A retention that the user has chosen needs no reserve for bursts to be kept.
+    def history_bytes(retention: float) -> float:
+        # Allow for bursts only in a retention that the doctor chooses.
         factor = 1 if retention == chosen_s else BURST_FACTOR
-        history = factor * rate * kept_s(case, retention)
-        return (facts.live_data_bytes + history) / QUOTA_SHARE
+        return factor * rate * kept_s(case, retention)
 
-    if not _knows_rate(case, quota_bytes) or needed_bytes(longest) <= quota_bytes:
+    if not _knows_rate(case, quota_bytes) or history_bytes(longest) <= room_bytes:
         return Retention(longest)
     reason = f"{_filling(case, quota_bytes)}."
     for seconds in candidates:
-        if needed_bytes(seconds) <= quota_bytes:
+        if history_bytes(seconds) <= room_bytes:
             return Retention(seconds, reason)
     shortest, remedy = candidates[-1], "write less"
-    if (needed := ceil(needed_bytes(shortest) / MIB) * MIB) <= QUOTA_BYTES_MAX:
+    used_bytes = facts.live_data_bytes + history_bytes(shortest)
+    needed = ceil(used_bytes / QUOTA_SHARE / MIB) * MIB
+    if needed <= QUOTA_BYTES_MAX:
         remedy += (
             f", or set quota-backend-bytes to at least {needed} ({needed // MIB} MiB), "
             "which needs more memory"
@@ -127,9 +136,9 @@ def _knows_rate(case: Case, quota_bytes: int) -> bool:
     )
     if facts.is_restarted and not exceeds_live:
         return False
-    # A follower that catches up applies the writes of its whole downtime at once.
+    # A new or restarted follower applies all the writes that it has missed at once.
     serves_writes = facts.write_call_count >= _SERVED_SHARE * counts.put_total
-    if facts.has_peers and facts.is_just_restarted and not serves_writes:
+    if facts.has_peers and facts.uptime_s < JUST_RESTARTED_S and not serves_writes:
         return False
     return facts.knows_mean_write or facts.put_bytes >= _MEASURED_SHARE * quota_bytes
 
@@ -182,21 +191,20 @@ def growth_note(case: Case, findings: Sequence[Finding]) -> str:
 
 def _filling(case: Case, quota_bytes: int) -> str:
     """Return the clause on how soon history fills the quota."""
-    facts, rate = case.facts, _history_bytes_per_s(case)
+    facts, counts, rate = case.facts, case.facts.counts, _history_bytes_per_s(case)
     whole_s = (quota_bytes - facts.live_data_bytes) / rate
+    present_bytes = _quota_bytes(case)
+    name = "the raised quota" if quota_bytes > present_bytes > 0 else "the quota"
     text = (
         f"{_AT_MEAN_RATE} (measured over {duration(facts.uptime_s)}), history fills "
-        f"the quota of {size(quota_bytes)} within {duration(max(1, whole_s))} "
-        "of a full compaction"
+        f"{name} of {size(quota_bytes)} within {duration(max(1, whole_s))} of a full "
+        "compaction"
     )
     # Without any compaction, the present history stays, so less time is left.
-    left_s = (quota_bytes - facts.counts.backend_in_use_bytes) / rate
-    has_room = facts.counts.backend_size_bytes + facts.request_bytes_max < quota_bytes
-    if (
-        facts.counts.compact_revision <= 0
-        and has_room
-        and left_s < QUOTA_SHARE * whole_s
-    ):
+    left_s = (quota_bytes - counts.backend_in_use_bytes) / rate
+    has_room = counts.backend_size_bytes + facts.request_bytes_max < quota_bytes
+    is_growing = counts.compact_revision <= 0 and quota_bytes == present_bytes
+    if is_growing and has_room and left_s < QUOTA_SHARE * whole_s:
         text += f", and {duration(max(1, left_s))} from now without one"
     return text
 

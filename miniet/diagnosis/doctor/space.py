@@ -119,11 +119,9 @@ class Space:
     @property
     def later_quota_bytes(self) -> int:
         """The quota once the `steps` are done; not positive if unknown or disabled."""
-        quota = self.fullest.quota_bytes * self.knows_quota
-        is_live = self.case.facts.live_data_bytes >= ROOMY_SHARE * quota > 0
-        if is_live and self.filler in (Filler.LIVE_KEYS, Filler.UNKNOWN):
+        if self.filler is Filler.LIVE_KEYS:
             return self._larger_quota_bytes
-        return quota
+        return self.fullest.quota_bytes * self.knows_quota
 
     def _sizes(self) -> list[str]:
         backend, case = self.fullest, self.case

@@ -55,7 +55,9 @@ def _ranges(facts: Facts) -> Activity:
 def _keys_only_bytes(facts: Facts, group: RequestGroup) -> int:
     """Return the bytes that one keys-only read loaded since startup, or 0."""
     is_older = (group.last_s or inf) < facts.total(STARTED)
-    if is_older or not (group.is_keys_only and facts.release.reads_values_for_keys):
+    # A read with a limit is already paginated, and may be a page of `miniet keys`.
+    is_whole_list = group.is_keys_only and not group.has_limit
+    if is_older or not (is_whole_list and facts.release.reads_values_for_keys):
         return 0
     return min(facts.listed_bytes(group), facts.heap_peak_bytes)
 

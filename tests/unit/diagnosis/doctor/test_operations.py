@@ -222,7 +222,9 @@ def test_read_is_diagnosed_by_the_data_it_loads_not_its_response_size(
     assert first(replace(evidence, log=log)).kind == kind
 
 
-def listed_keys(version="3.5.33", *, key_count=1500, age_s=0, prefix="/jobs/"):
+def listed_keys(
+    version="3.5.33", *, key_count=1500, age_s=0, prefix="/jobs/", has_limit=False
+):
     """Return a member that has logged 40 keys-only reads of 1,500 values of 20 kB."""
     reads = RequestGroup(
         message="took too long",
@@ -233,6 +235,7 @@ def listed_keys(version="3.5.33", *, key_count=1500, age_s=0, prefix="/jobs/"):
         response_count_max=1500,
         last_s=STARTED_S + 20 - age_s,
         is_keys_only=True,
+        has_limit=has_limit,
     )
     evidence = scraped(
         version,
@@ -249,6 +252,7 @@ def listed_keys(version="3.5.33", *, key_count=1500, age_s=0, prefix="/jobs/"):
         ({}, True),
         ({"version": "3.7.1"}, False),  # it loads no values for keys_only
         ({"key_count": 1600}, False),  # the other keys may hold all the bytes
+        ({"has_limit": True}, False),  # as in `miniet keys`
         ({"age_s": 60}, False),  # the reads ended before the startup
     ],
 )

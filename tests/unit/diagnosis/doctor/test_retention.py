@@ -8,6 +8,7 @@ import pytest
 
 import miniet
 from miniet.common.units import MIB, parse_seconds
+from miniet.diagnosis.evidence.key_sizes import KeyTally
 from miniet.diagnosis.report import text
 from miniet.diagnosis.report.cluster_page import MemberReport, cluster_page
 from miniet.diagnosis.report.doctor_page import doctor_page
@@ -71,18 +72,38 @@ def test_nospace_warning_uses_the_retention_that_the_user_has_chosen(fill_s, ver
     assert ("fills the quota" in report) == bool(verb)
 
 
+@pytest.mark.parametrize("revision", [801, 2801], ids=["added", "restarted"])
 @pytest.mark.parametrize(("txn_count", "retention_s"), [(0, 3600), (800, 60)])
 def test_writes_that_a_follower_catches_up_on_are_not_taken_for_its_rate(
-    txn_count, retention_s
+    revision, txn_count, retention_s
 ):
     evidence = scraped(
-        **{"db": 120, "keys": 3, "puts": 800, "revision": 2801, "txns": txn_count},
+        **{"db": 120, "keys": 3, "puts": 800, "revision": revision, "txns": txn_count},
         put_bytes=80 * MIB,
         peers=2,
         uptime_s=5,
         series={"etcd_server_quota_backend_bytes": 128 * MIB},
     )
     assert advised_s(first(evidence)) == retention_s
+
+
+def mostly_live(uptime_s):
+    """Return a member with 55 MiB of live keys and 9 MiB of history, at its quota."""
+    series = {"etcd_server_quota_backend_bytes": 64 * MIB, ALARM: 1}
+    sizes = {"db": 64, "keys": 550, "puts": 640, "put_bytes": 62 * MIB}
+    return scraped(**sizes, uptime_s=uptime_s, series=series)
+
+
+def test_fill_time_names_the_raised_quota_if_live_keys_fill_the_present_one():
+    keys = replace(KeyTally().facts(), live_bytes=55 * MIB, history_bytes=9 * MIB)
+    report = page(replace(mostly_live(5), keys=keys))
+    assert "fills the raised quota of 128.0 MiB" in report
+    assert "from now" not in report
+
+
+def test_retention_fits_the_present_quota_if_raising_it_is_conditional():
+    assert "fills the quota of 64.0 MiB" in page(mostly_live(5))
+    assert advised_s(first(mostly_live(10**6))) == 3600
 
 
 def test_brief_report_shows_a_low_ranked_finding_that_warns_of_the_quota():
