@@ -44,9 +44,9 @@ class KeyRow:
     new_bytes: int
     """The bytes of `Live` that belong to new keys, assuming that all of the row's keys
     have the same size."""
-    table_label: str = ""
+    table_label: str
     """Like `label`, but it also names the `requests`, as in `/app/* (rest, watch)`."""
-    requests: tuple[str, ...] = ()
+    requests: tuple[str, ...]
     """The kinds of requests in this row that also cover keys of other rows: "watch",
     "range" or both."""
 

@@ -44,6 +44,11 @@ class Result:
     late_close_count: int = 0
     """Number of watchers that closed with their connections after the last request."""
 
+    def __setstate__(self, state: dict[str, object]) -> None:
+        # Build the table again: the rows that an earlier release cached lack fields.
+        vars(self).update(state)
+        vars(self).pop("key_rows", None)
+
     @cached_property
     def key_rows(self) -> list[KeyRow]:
         """The table of keys."""

@@ -430,9 +430,10 @@ class Facts(RaftFacts):
         return 0
 
     def listed_bytes(self, group: RequestGroup) -> int:
-        """Return a lower bound on the values whose keys one logged read returned.
+        """Return a lower bound on the size of the values that one logged read listed.
 
-        It assumes that all other values in the read's prefixes are the largest ones.
+        It takes the size of the prefixes that the read overlaps, or of the whole store.
+        For each key that was not listed, it then subtracts the largest possible value.
         """
         keys, prefix = self.evidence.keys, group.prefix
         rows = [

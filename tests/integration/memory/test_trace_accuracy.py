@@ -397,6 +397,7 @@ def test_trace_pickled_without_the_fields_of_0_16_prints_the_same():
         etcd.load({f"/app/{n}": bytes(100_000) for n in range(20)})
     old = pickle.loads(pickle.dumps(trace))
     result = old._handle.result
+    vars(result)["key_rows"] = ["a row that was cached with fewer fields"]
     del result.usage.deleted_count_max, result.usage.defragmentation
     for gauge in "LeaseKeepAlive", "Health.Watch":
         del result.first[gauge], result.highest[gauge]
