@@ -102,9 +102,8 @@ class AsyncServer(MemberServer):
         self._generation = 0  # rises with each startup and reset
         self._canceled_total = 0  # watchers that `cancel_watches` has canceled
         self._reset_total = 0  # calls of `reset`
-        self._restart_task: asyncio.Task[None] | None = (
-            None  # started by another thread
-        )
+        # The restart that `check_history` has requested from another thread, if any.
+        self._restart_task: asyncio.Task[None] | None = None
         self._is_stop_due = False  # whether `stop` was called during that restart
 
     @property

@@ -70,7 +70,7 @@ class EmbeddedHost:
         return "the server has stopped"
 
     def _require_not_stopped(self) -> None:
-        """Raise `NotRunningError` after `stop` or `kill`, but not after a crash."""
+        """Raise `NotRunningError` if the test itself stopped or killed the server."""
         if isinstance(self._owner, Member):
             self._owner._link()
         else:

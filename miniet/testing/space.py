@@ -51,8 +51,8 @@ def compaction_batches(model: Model, batch_limit: int) -> int:
     creations = sorted(each[0].revision for each in model.histories.values())
     count = 0
     for previous, revision in pairwise([0, *model.compactions]):
-        # A compaction reads the changes since the previous one, and at most one older
-        # record for each key.
+        # A compaction reads the changes since the previous compaction.
+        # It also reads at most one older revision of each key.
         kept_count = bisect(creations, previous)
         new_count = bisect(revisions, revision) - bisect(revisions, previous)
         count += (kept_count + new_count) // batch_limit

@@ -1,10 +1,10 @@
-"""Decides, before `check_history` starts, what its `server` argument can do.
+"""Checks which histories `check_history` can play on its `server` argument.
 
-    Server, a cluster's Member   everything
-    AsyncServer                  everything, from a thread other than its loop's
-    Cluster                      everything, through the current leader
-    ToyNode                      no outages or open watchers
-    any object with `client()`   a `Restart` only if it also has `restart()`
+- A `Server` or a cluster's `Member` can play any history.
+- An `AsyncServer` can too, but the check must not run on its event loop's thread.
+- A `Cluster` can play any history. The requests go to its current leader.
+- A `ToyNode` cannot play outages or open watchers.
+- Any other object with `client()` can play a `Restart` only if it has `restart()`.
 
 Anything else raises `TypeError`.
 """

@@ -80,13 +80,14 @@ class Causes:
         if result.is_estimated_maximum(_RAFT):
             amount = f"about {rough_size(rise_bytes)}"
         is_truncated = result.event_count(TRUNCATION) > 0
-        amounts = self._entry_sizes()
         if is_truncated:
-            amounts = max(usage.logged, usage.logged_at_peak, key=_total)
-        # Writes that only replaced older entries added nothing. Their keys are unknown,
-        # so the named keys must also make up for all of those bytes.
-        replaced_bytes = max(_total(amounts) - rise_bytes, 0) * is_truncated
-        writers = main_writers(amounts, rise_bytes + 2 * replaced_bytes)
+            held = max(usage.logged, usage.logged_at_peak, key=_total)
+            # Some new entries only took the place of older ones, and any key may have
+            # written those. So a key must explain half of the growth without them.
+            replaced_bytes = max(_total(held) - rise_bytes, 0)
+            writers = main_writers(held, rise_bytes + 2 * replaced_bytes)
+        else:
+            writers = main_writers(self._entry_sizes(), rise_bytes)
         sentences = [
             f"The raft log grew by {'up to ' * is_truncated}{amount}"
             f"{mostly_from(writers)}.",
@@ -301,16 +302,22 @@ def _describe(reads: list[Read], mixed: str = "watcher") -> tuple[int, str, str]
     return len(reads), kind, names + " over HTTP" * all(r.is_json for r in reads)
 
 
-def _names(amounts: Amounts) -> str:
-    """Name the fewest keys or prefixes that make up `_NAMED_SHARE` of the total."""
+def _ranked(amounts: Amounts) -> list[tuple[str, int]]:
+    """Return (label, total) for the main keys and prefixes, largest first."""
     names = choose_names([amounts])
     cells, texts = divide(names, amounts), labels(names)
-    names.sort(key=lambda name: -cells[name].total)
+    totals = ((texts[name], cells[name].total) for name in names)
+    return sorted(totals, key=lambda pair: -pair[1])
+
+
+def _names(amounts: Amounts) -> str:
+    """Name the fewest keys or prefixes that make up `_NAMED_SHARE` of the total."""
+    ranked = _ranked(amounts)
     missing = _NAMED_SHARE * _total(amounts)
-    for count, name in enumerate(names[:_NAMES_MAX], 1):
-        if (missing := missing - cells[name].total) <= 0:
-            return " and ".join(texts[each] for each in names[:count])
-    return f"{texts[names[0]]} and other keys" if names else texts[None]
+    for count, (_, amount) in enumerate(ranked[:_NAMES_MAX], 1):
+        if (missing := missing - amount) <= 0:
+            return " and ".join(text for text, _ in ranked[:count])
+    return f"{ranked[0][0]} and other keys" if ranked else labels([])[None]
 
 
 def main_writers(amounts: Amounts, whole_bytes: int) -> list[str]:
@@ -319,14 +326,11 @@ def main_writers(amounts: Amounts, whole_bytes: int) -> list[str]:
     Equally large ones are named together. The result is empty if that takes more than
     `_NAMES_MAX` names.
     """
-    names = choose_names([amounts])
-    cells, texts = divide(names, amounts), labels(names)
-    names.sort(key=lambda name: -cells[name].total)
-    sizes = [cells[name].total for name in names]
-    last = bisect_left([*accumulate(sizes)], whole_bytes / 2)
-    if last == len(names):
+    ranked = _ranked(amounts)
+    last = bisect_left([*accumulate(n for _, n in ranked)], whole_bytes / 2)
+    if last == len(ranked):
         return []
-    named = [texts[n] for n in names if cells[n].total >= _TIE_SHARE * sizes[last]]
+    named = [text for text, n in ranked if n >= _TIE_SHARE * ranked[last][1]]
     return named if len(named) <= _NAMES_MAX else []
 
 

@@ -71,9 +71,10 @@ class Counters:
         self._keys_bytes = self.overlapped_bytes = 0
         self._traffic = member.call_metrics.received_bytes_total, 0
         self.events: Mapping[str, int] = self._read_events()
-        # The number of connections at the last request, and the number of watchers that
-        # had closed before that number fell.
-        self._connection_count, self._early_close_count = 0, self.events[marks.CLOSE]
+        # Connections that were open when the last request arrived.
+        self._connection_count = 0
+        # Watchers that had closed while all of those connections were still open.
+        self._early_close_count = self.events[marks.CLOSE]
         self.is_idle, self._is_deleting, self._is_scanning = True, False, False
         self._live_count, self._scanned_count = 0, member.backend.batch_tx.scanned_count
 

@@ -430,7 +430,7 @@ class Facts(RaftFacts):
         return 0
 
     def listed_bytes(self, group: RequestGroup) -> int:
-        """Return a lower bound on the size of the values that one logged read listed.
+        """Return the fewest value bytes that a logged keys-only read has loaded.
 
         It takes the size of the prefixes that the read overlaps, or of the whole store.
         For each key that was not listed, it then subtracts the largest possible value.

@@ -13,14 +13,17 @@
 
 import time
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
 from miniet.common.commands import Etcdctl, command
-from miniet.common.units import MIB, counted, format_seconds, parse_seconds
+from miniet.common.units import MIB, counted, format_seconds
 from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.finding import How, Step, by_hand, run, run_at_server
-from miniet.diagnosis.doctor.retention import HOUR_S, fitting_retention
+from miniet.diagnosis.doctor.retention import (
+    HOUR_S,
+    chosen_retention_s,
+    fitting_retention,
+)
 from miniet.diagnosis.doctor.setting_forms import Settings, setting_steps
 from miniet.diagnosis.evidence import etcd_flags
 from miniet.diagnosis.evidence.series import ALARM
@@ -96,12 +99,8 @@ def regular_compaction(
     facts = case.facts
     retention = facts.setting("auto-compaction-retention")
     counts_revisions = facts.setting("auto-compaction-mode") == "revision"
-    chosen_s = 0.0
-    if not (counts_revisions and retention.isdecimal()):
-        with suppress(ValueError):
-            chosen_s = parse_seconds(retention, HOUR_S)
-    fitting = fitting_retention(case, quota_bytes, chosen_s)
-    is_shorter = fitting.seconds < chosen_s
+    fitting = fitting_retention(case, quota_bytes)
+    is_shorter = fitting.seconds < chosen_retention_s(case)
     advised = format_seconds(min(fitting.seconds, HOUR_S))
     if case.evidence.context.kubernetes:
         check = (

@@ -1,4 +1,4 @@
-"""The history that periodic compaction retains, and the retention that fits a quota."""
+"""Estimate how much history etcd keeps, and choose a retention that fits its quota."""
 
 import re
 from collections.abc import Sequence
@@ -52,11 +52,19 @@ def retention_s(case: Case) -> float | None:
     """Return the member's history retention; None without periodic compaction."""
     if case.evidence.context.has_apiserver_compaction:
         return APISERVER_INTERVAL_S
-    if case.facts.setting("auto-compaction-mode") != "revision":
-        with suppress(ValueError):
-            text = case.facts.setting("auto-compaction-retention")
-            return parse_seconds(text, HOUR_S) or None
-    return None
+    if case.facts.setting("auto-compaction-mode") == "revision":
+        return None
+    return chosen_retention_s(case) or None
+
+
+def chosen_retention_s(case: Case) -> float:
+    """Return --auto-compaction-retention in seconds; 0 if unset or a revision count."""
+    text = case.facts.setting("auto-compaction-retention")
+    if case.facts.setting("auto-compaction-mode") == "revision" and text.isdecimal():
+        return 0
+    with suppress(ValueError):
+        return parse_seconds(text, HOUR_S)
+    return 0
 
 
 def advised_retention_s(case: Case, findings: Sequence[Finding]) -> float | None:
@@ -70,7 +78,7 @@ def warns_of_quota(finding: Finding) -> bool:
 
 
 def retention_rank(finding: Finding) -> tuple[bool, float]:
-    """Return a sort key: findings that fit the retention to a high rate come first."""
+    """Return a sort key that puts quota warnings first, shortest retention first."""
     warns = warns_of_quota(finding)
     return (False, _retention_in(finding) or inf) if warns else (True, inf)
 
@@ -82,15 +90,17 @@ def _retention_in(finding: Finding) -> float | None:
     return None
 
 
-def fitting_retention(case: Case, quota_bytes: int, chosen_s: float = 0) -> Retention:
+def fitting_retention(case: Case, quota_bytes: int) -> Retention:
     """Return the longest retention whose history fits into the quota.
+
+    It is at most the retention that the user has set, or an hour if there is none. If
+    the write rate is unknown, the result is that maximum.
 
     Args:
         quota_bytes: not positive if the quota is unknown or disabled.
-        chosen_s: the retention that the user has chosen; 0 stands for an hour. The
-            result is never longer, and equals it if the write rate is unknown.
     """
     facts, rate = case.facts, _history_bytes_per_s(case)
+    chosen_s = chosen_retention_s(case)
     longest = chosen_s or HOUR_S
     candidates = [longest, *(each for each in _RETENTIONS_S if each < longest)]
     # The steps raise the quota if the live keys take more than `ROOMY_SHARE` of it.
@@ -125,7 +135,7 @@ def fitting_retention(case: Case, quota_bytes: int, chosen_s: float = 0) -> Rete
 
 
 def _knows_rate(case: Case, quota_bytes: int) -> bool:
-    """Return whether the history's growth is known well enough to choose a setting."""
+    """Return whether the mean write rate is reliable enough to advise a retention."""
     facts, counts = case.facts, case.facts.counts
     if quota_bytes <= 0 or not _history_bytes_per_s(case):
         return False
@@ -178,8 +188,8 @@ def growth_note(case: Case, findings: Sequence[Finding]) -> str:
         if any(map(warns_of_quota, findings)):
             return ""
         return (
-            f"{_filling(case, quota)}. It is kept for {period}, so write less or "
-            "compact sooner."
+            f"{_filling(case, quota)}. etcd keeps history for {period}, so write less "
+            "or compact sooner."
         )
     if facts.uptime_s >= kept_s(case, retention):
         return ""

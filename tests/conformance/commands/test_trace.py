@@ -40,9 +40,10 @@ client = EtcdClient(os.environ["ETCDCTL_ENDPOINTS"])
 client.compact(max(client.put("key") for _ in range(5)), physical=False)
 """
 WATCH = """
-import os, sys, time
+import os, signal, sys, time
 from urllib.request import urlopen
 from miniet.client import EtcdClient
+signal.alarm(60)  # bounds the loops below
 url, action = os.environ["ETCDCTL_ENDPOINTS"], sys.argv[1]
 client, other = EtcdClient(url), EtcdClient(url)
 watches = [each.watch("key") for each in (client, client, other)]

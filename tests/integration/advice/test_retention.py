@@ -63,5 +63,4 @@ def test_nospace_returns_only_if_the_report_warned_of_it(
         retention = re.search(r"retention=(\w+)", finding["command"])[1]
         # The first compaction comes after one retention, and frees nothing yet.
         again_s = seconds_until_nospace(patient, rate, 3.2 * parse_seconds(retention))
-        print(evidence, retention, filled_s, again_s)  # noqa: T201
-    assert (again_s is not None) == (is_warned and not raises_quota)
+    assert (again_s is not None) == (is_warned and not raises_quota), evidence

@@ -53,7 +53,10 @@ def _ranges(facts: Facts) -> Activity:
 
 
 def _keys_only_bytes(facts: Facts, group: RequestGroup) -> int:
-    """Return the bytes that one keys-only read loaded since startup, or 0."""
+    """Return the value bytes that one unpaginated keys-only read of `group` loaded.
+
+    The result is 0 for other reads, and for reads from before the last startup.
+    """
     is_older = (group.last_s or inf) < facts.total(STARTED)
     # A read with a limit is already paginated, and may be a page of `miniet keys`.
     is_whole_list = group.is_keys_only and not group.has_limit
