@@ -31,7 +31,7 @@ an ordinary restart."""
 _MEASURED_SHARE = 0.1
 """Even a few writes show the write rate, if they take this share of the quota."""
 _SERVED_SHARE = 0.25
-"""A member that got this share of its puts from clients was not just catching up."""
+"""A member that got this share of its writes from clients was not just catching up."""
 _SETTING = re.compile(r"compaction.?retention\W+(\d[\w.]*)", re.IGNORECASE)
 """Matches the retention in a flag, an environment variable or a config file."""
 _AT_MEAN_RATE = "If writes continue at their mean rate since startup"
@@ -75,6 +75,11 @@ def advised_retention_s(case: Case, findings: Sequence[Finding]) -> float | None
 def warns_of_quota(finding: Finding) -> bool:
     """Return whether a finding states how soon history fills the quota."""
     return any(_AT_MEAN_RATE in text for text in finding.evidence)
+
+
+def is_growth_note(note: str) -> bool:
+    """Return whether a note of a diagnosis comes from `growth_note`."""
+    return note.startswith(_AT_MEAN_RATE)
 
 
 def retention_rank(finding: Finding) -> tuple[bool, float]:
@@ -146,11 +151,23 @@ def _knows_rate(case: Case, quota_bytes: int) -> bool:
     )
     if facts.is_restarted and not exceeds_live:
         return False
-    # A new or restarted follower applies all the writes that it has missed at once.
-    serves_writes = facts.write_call_count >= _SERVED_SHARE * counts.put_total
-    if facts.has_peers and facts.uptime_s < JUST_RESTARTED_S and not serves_writes:
+    if _may_be_catching_up(case):
         return False
     return facts.knows_mean_write or facts.put_bytes >= _MEASURED_SHARE * quota_bytes
+
+
+def _may_be_catching_up(case: Case) -> bool:
+    """Return whether the member may have applied many missed writes in a short time.
+
+    A member does so after it was added or restarted, which inflates its write rate.
+    """
+    facts = case.facts
+    if not facts.has_peers or facts.uptime_s >= JUST_RESTARTED_S:
+        return False
+    if facts.total("etcd_server_is_leader") and not facts.is_restarted:
+        return False
+    applied = min(facts.counts.put_total, facts.applies("Put", "Txn") or inf)
+    return facts.write_call_count < _SERVED_SHARE * applied
 
 
 def kept_s(case: Case, retention: float) -> float:
@@ -187,10 +204,13 @@ def growth_note(case: Case, findings: Sequence[Finding]) -> str:
     if 0 < quota <= facts.live_data_bytes + history:
         if any(map(warns_of_quota, findings)):
             return ""
-        return (
-            f"{_filling(case, quota)}. etcd keeps history for {period}, so write less "
-            "or compact sooner."
-        )
+        filling = f"{_AT_MEAN_RATE}, history may fill the quota of {size(quota)}"
+        if _knows_rate(case, quota):
+            filling = _filling(case, quota)
+        advice = "write less or compact sooner"
+        if _may_be_catching_up(case):
+            advice = "run `miniet doctor --cluster` for a retention that fits"
+        return f"{filling}. etcd keeps history for {period}, so {advice}."
     if facts.uptime_s >= kept_s(case, retention):
         return ""
     return (

@@ -8,7 +8,11 @@ from miniet.common.units import MIB, counted, size
 from miniet.diagnosis.doctor.diagnosis import Diagnosis
 from miniet.diagnosis.doctor.finding import Finding
 from miniet.diagnosis.doctor.parts import Part
-from miniet.diagnosis.doctor.retention import retention_rank
+from miniet.diagnosis.doctor.retention import (
+    is_growth_note,
+    retention_rank,
+    warns_of_quota,
+)
 from miniet.diagnosis.evidence.model import Evidence
 from miniet.diagnosis.report.doctor_page import (
     diagnose_again,
@@ -356,10 +360,19 @@ def member_notes(
         keys: include the notes that mention specific etcd keys.
     """
     names: dict[str, list[str]] = {}
+    # The page shows the retention of a member that warns of the quota. The forecasts of
+    # the cluster's other members assume a retention that the page does not advise.
+    warning = {
+        m.name for m in members if any(map(warns_of_quota, m.diagnosis.findings))
+    }
+    clusters = ({m.name for m in cluster} for cluster in clusters_of(members))
+    overruled = set().union(*(each - warning for each in clusters if each & warning))
     for member in members:
         summary = member.diagnosis.timeline.summary if summaries else ""
         omitted = ("", *(() if keys else member.diagnosis.key_notes))
         notes = [n for n in (summary, *member.diagnosis.notes) if n not in omitted]
+        if member.name in overruled:
+            notes = [note for note in notes if not is_growth_note(note)]
         notes += filter(None, [not_checked(member.diagnosis)])
         for note in notes:
             names.setdefault(note, []).append(member.name)

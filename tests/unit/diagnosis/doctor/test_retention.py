@@ -9,6 +9,7 @@ import pytest
 import miniet
 from miniet.common.units import MIB, parse_seconds
 from miniet.diagnosis.evidence.key_sizes import KeyTally
+from miniet.diagnosis.evidence.model import Identity
 from miniet.diagnosis.report import text
 from miniet.diagnosis.report.cluster_page import MemberReport, cluster_page
 from miniet.diagnosis.report.doctor_page import doctor_page
@@ -85,6 +86,41 @@ def test_writes_that_a_follower_catches_up_on_are_not_taken_for_its_rate(
         series={"etcd_server_quota_backend_bytes": 128 * MIB},
     )
     assert advised_s(first(evidence)) == retention_s
+
+
+def young_member(name, **series):
+    """Return a member of a new cluster, whose 800 puts took 80 MiB in 5 s."""
+    evidence = scraped(
+        **{"db": 120, "keys": 3, "puts": 800, "txns": series.pop("txns", 0)},
+        put_bytes=80 * MIB,
+        peers=2,
+        uptime_s=5,
+        series={"etcd_server_quota_backend_bytes": 128 * MIB, **series},
+    )
+    return replace(evidence, identity=Identity(name=name))
+
+
+def test_leader_of_a_new_cluster_knows_the_rate_without_serving_the_writes():
+    assert advised_s(first(young_member("a", etcd_server_is_leader=1))) == 60
+
+
+def test_member_that_serves_txns_of_many_puts_knows_the_rate():
+    applied = {'etcd_server_apply_duration_seconds_count{op="Txn"}': 80}
+    assert advised_s(first(young_member("a", txns=80, **applied))) == 60
+
+
+def test_follower_that_may_be_catching_up_states_no_time_and_points_to_the_cluster():
+    report = page(young_member("b"))
+    assert "history may fill the quota of 128.0 MiB. etcd keeps" in report
+    assert "`miniet doctor --cluster` for a retention that fits" in report
+
+
+def test_cluster_report_omits_forecasts_for_a_retention_that_it_does_not_advise():
+    both = young_member("a", etcd_server_is_leader=1), young_member("b")
+    members = [MemberReport(each, miniet.diagnose(each)) for each in both]
+    report = " ".join(text.write(cluster_page(members)).split())
+    assert "--auto-compaction-retention=1m" in report
+    assert "60 min" not in report
 
 
 def mostly_live(uptime_s):
