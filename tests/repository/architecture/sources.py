@@ -1,6 +1,7 @@
 """The sources of a tree as modules with their imports; nothing is executed."""
 
 import ast
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cache
@@ -100,3 +101,12 @@ def _targets(
         full = f"{source}.{alias.name}"
         is_ours = source.split(".")[0] == "miniet"
         yield full if full in known or not is_ours else source
+
+
+def makefiles(root):
+    """Return the Makefile and the files that it includes."""
+    return [root / "Makefile", *sorted(root.glob("tests/*.mk"))]
+
+
+def targets_in(makefile):
+    return re.findall(r"(?m)^([a-z-]+):", makefile.read_text("utf-8"))

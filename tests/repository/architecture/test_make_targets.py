@@ -14,7 +14,7 @@ from itertools import pairwise, product
 
 import pytest
 
-from tests.repository.architecture.sources import ROOT
+from tests.repository.architecture.sources import ROOT, makefiles, targets_in
 
 SLOW_MARK = re.compile(r"\bmark\.slow\b|add_marker\(\s*.slow\b")
 FILTERS = ("-k", "--deselect", "--ignore")
@@ -38,7 +38,7 @@ def slow_files(root):
 
 def pytest_commands(root):
     """Return the arguments of each pytest command in a dry run of all targets."""
-    targets = re.findall(r"(?m)^([a-z-]+):", (root / "Makefile").read_text("utf-8"))
+    targets = [name for path in makefiles(root) for name in targets_in(path)]
     # An outer make would pass its variables, such as ARGS, in the environment.
     script = subprocess.check_output(
         ["make", "--dry-run", "--no-builtin-rules", "PYTHON=python", *targets],
@@ -74,10 +74,26 @@ def test_every_slow_test_has_a_target():
     assert files_without_a_target(ROOT) == []
 
 
+@pytest.mark.parametrize("makefile", makefiles(ROOT), ids=lambda path: path.name)
+def test_each_makefile_lists_its_own_targets(makefile):
+    listed = re.findall(r"(?m)^#   make ([a-z-]+)", makefile.read_text("utf-8"))
+    # `compiler` is only a prerequisite.
+    assert set(listed) == set(targets_in(makefile)) - {"compiler"}
+
+
+def test_make_without_a_target_runs_the_demo():
+    script = subprocess.check_output(
+        ["make", "--dry-run", "--old-file=.venv/.runnable"],
+        cwd=ROOT,
+        env={"PATH": os.environ["PATH"]},
+        text=True,
+    )
+    assert script.split() == [".venv/bin/python", "-m", "miniet.cli.demo"]
+
+
 @pytest.mark.extended
 def test_long_running_checks_print_usage_for_help():
-    listing = (ROOT / "Makefile").read_text("utf-8").partition("# Longer checks")[2]
-    targets = re.findall(r"(?m)^#   make ([a-z-]+)", listing)
+    targets = targets_in(ROOT / "tests/checks.mk")
     script = subprocess.check_output(
         ["make", "--dry-run", "--old-file=.venv/.installed", "ARGS=--help", *targets],
         cwd=ROOT,

@@ -7,6 +7,7 @@ import pytest
 import miniet
 from miniet.common.units import parse_size
 from miniet.tools.lab.scenarios import SCENARIOS
+from tests.repository.architecture.sources import makefiles, targets_in
 from tests.repository.docs.cli import all_commands
 from tests.repository.docs.examples import ROOT
 
@@ -64,7 +65,7 @@ def test_commands_and_flags_exist(page):
         used = {word.partition("=")[0] for word in words if word.startswith("--")}
         assert used <= flags | {"--", "--help", "--version"}, line
     for target in re.findall(r"(?m)^make ([\w-]+)", code):
-        assert f"\n{target}:" in read("Makefile")
+        assert any(target in targets_in(path) for path in makefiles(ROOT)), target
     for path in re.findall(r"(?<![\w/])(?:tests|benchmarks)/[\w/]+\.py", code):
         assert (ROOT / path).exists()
 
