@@ -19,9 +19,12 @@ from miniet.common.units import number
 from miniet.diagnosis.report import text
 from miniet.diagnosis.report.run import Variant
 from miniet.embedded.cluster.member import Member
+from miniet.memory.capture import Capture
+from miniet.releases import CATCHUP_ENTRIES, DEFAULT_RELEASE, release_of
 from miniet.tools.demo import five_structures, page
 from miniet.tools.demo.tracing import trace_only_marks, use_one_frame
 from miniet.tools.lab import LabError, Options
+from miniet.tools.lab.figures import stage_of
 from miniet.tools.lab.runner import Lab
 from miniet.tools.lab.scenarios import case_study
 from miniet.tools.lab.subject import Progress, Subject
@@ -39,6 +42,7 @@ def run(scale: float | None, html_path: Path | None) -> None:
     cause = text.write(case_study.cause_summary(default))
     click.echo(err=True)
     click.echo(cause)
+    click.echo(f"{release_note(stage_of(default, 'defragmented').capture)}\n")
 
     with progress_line(is_brief=True) as progress, ThreadPoolExecutor(1) as pool:
         tracing = pool.submit(five_structures.measure, trace_only_marks)
@@ -54,6 +58,19 @@ def run(scale: float | None, html_path: Path | None) -> None:
     click.echo(f"\nNext, watch it happen: {_program()} explore --open")
     if html_path and steps:
         save_report(page.demo_page(steps, answer, tabs), html_path)
+
+
+def release_note(capture: Capture) -> str:
+    """Name the emulated release, and say what miniet's default release would keep."""
+    kept = (
+        "these values too"
+        if capture.counts.raft_entry_count <= CATCHUP_ENTRIES
+        else f"about {number(CATCHUP_ENTRIES)} values"
+    )
+    return (
+        f"The demo emulates etcd {release_of(capture.profile).name}; "
+        f"the raft log of {DEFAULT_RELEASE} keeps {kept}."
+    )
 
 
 def _run_default(
