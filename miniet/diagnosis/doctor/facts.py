@@ -446,6 +446,8 @@ class Facts(RaftFacts):
             count = sum(row.key_count for row in rows)
             total = sum(row.value_bytes for row in rows)
             largest = max((key.value_bytes for key in self.largest_keys), default=total)
+        elif self.has_key_sizes:
+            return 0  # the keys have been deleted since
         else:
             count, largest = self.counts.index_revision_count, self.request_bytes_max
             total = count * self.mean_record_bytes

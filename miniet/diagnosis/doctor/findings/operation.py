@@ -15,6 +15,9 @@ from miniet.diagnosis.doctor.usage import (
     usage_of,
 )
 
+_ROOM_SHARE = 0.8
+"""Below 1, because both the size of the values and the live heap are estimates."""
+
 
 def operation_finding(operation: Operation, case: Case) -> Finding | None:
     """Find an operation that holds much memory, or caused the heap's spike."""
@@ -57,7 +60,13 @@ def _estimated_usage(case: Case, loaded_bytes: int) -> Usage | None:
 
     The read raises RSS by its copy of the values, by the garbage that Go allows for
     that copy, and by the backend's pages that it maps.
+
+    `loaded_bytes` comes from the present values. If Go's heap never had room for them
+    beside its other contents, they have grown since the read, and the result is None.
     """
+    others = case.ledger.live_bytes - case.ledger.size(Part.RANGES)
+    if case.facts.heap_peak_bytes - others < _ROOM_SHARE * loaded_bytes:
+        return None
     heap = round(case.facts.cost_factor * loaded_bytes)
     resident = heap + min(loaded_bytes, case.ledger.size(Part.MAPPED_FILE))
     if resident < max(SPIKE_BYTES_MIN, RESIDENT_SHARE_MIN * case.ledger.total_bytes):

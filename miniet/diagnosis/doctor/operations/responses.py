@@ -20,6 +20,8 @@ from miniet.memory.predict.calibration import READ_COPIES
 
 _PAGE_KEY_COUNTS = (500, 200, 100, 50, 20, 10)
 """Page sizes to advise, in keys, starting with the 500 that Kubernetes uses."""
+_READ_BYTES_PER_S_MAX = 10e9
+"""About the speed of a plain memory copy, which no read of the backend reaches."""
 _STAYS = "This finding stays until etcd restarts."
 
 
@@ -55,14 +57,16 @@ def _ranges(facts: Facts) -> Activity:
 def _keys_only_bytes(facts: Facts, group: RequestGroup) -> int:
     """Return the value bytes that one unpaginated keys-only read of `group` loaded.
 
-    The result is 0 for other reads, and for reads from before the last startup.
+    The result is 0 for other reads, for reads from before the last startup, and if the
+    read was too fast to have loaded the values at their present size.
     """
     is_older = (group.last_s or inf) < facts.total(STARTED)
     # A read with a limit is already paginated, and may be a page of `miniet keys`.
     is_whole_list = group.is_keys_only and not group.has_limit
     if is_older or not (is_whole_list and facts.release.reads_values_for_keys):
         return 0
-    return min(facts.listed_bytes(group), facts.heap_peak_bytes)
+    listed = facts.listed_bytes(group)
+    return listed if listed <= _READ_BYTES_PER_S_MAX * group.duration_s_max else 0
 
 
 def _range_signs(facts: Facts) -> Iterator[str]:

@@ -223,7 +223,14 @@ def test_read_is_diagnosed_by_the_data_it_loads_not_its_response_size(
 
 
 def listed_keys(
-    version="3.5.33", *, key_count=1500, age_s=0, prefix="/jobs/", has_limit=False
+    version="3.5.33",
+    *,
+    key_count=1500,
+    age_s=0,
+    prefix="/jobs/",
+    has_limit=False,
+    freed=30,
+    duration_s=0.02,
 ):
     """Return a member that has logged 40 keys-only reads of 1,500 values of 20 kB."""
     reads = RequestGroup(
@@ -236,10 +243,12 @@ def listed_keys(
         last_s=STARTED_S + 20 - age_s,
         is_keys_only=True,
         has_limit=has_limit,
+        duration_s_max=duration_s,
     )
     evidence = scraped(
         version,
-        **{"live": 38, "freed": 30, "db": 36, "keys": key_count, "puts": key_count},
+        **{"live": 38, "db": 36, "keys": key_count, "puts": key_count},
+        freed=freed,
         put_bytes=29 * MIB,
         uptime_s=20,
     )
@@ -254,6 +263,9 @@ def listed_keys(
         ({"key_count": 1600}, False),  # the other keys may hold all the bytes
         ({"has_limit": True}, False),  # as in `miniet keys`
         ({"age_s": 60}, False),  # the reads ended before the startup
+        # The values were smaller at the time of the reads:
+        ({"freed": 0}, False),  # the heap never had room for them
+        ({"duration_s": 0.001}, False),  # no read could copy them that fast
     ],
 )
 def test_logged_keys_only_reads_are_reported_without_a_spike(options, is_reported):
@@ -261,7 +273,8 @@ def test_logged_keys_only_reads_are_reported_without_a_spike(options, is_reporte
 
 
 @pytest.mark.parametrize(
-    ("prefix", "count"), [("/jobs/", 1), ("/flags/", 0), ("/app/flag-", 0)]
+    ("prefix", "count"),
+    [("/jobs/", 1), ("/flags/", 0), ("/app/flag-", 0), ("/deleted/", 0)],
 )
 def test_keys_only_read_is_sized_by_the_values_under_its_prefix(prefix, count):
     rows = [
