@@ -59,7 +59,6 @@ _UNBOUNDED = 1 << 60
 _GUESS_BYTES = 16 * MIB
 """Cap on the guessed total size of the raft entries replayed at startup. They may all
 be small, so the guess alone must never be large enough to cause a finding."""
-_FORCED_COLLECTION_S = 120
 _PROFILE = "heap profile"
 _LOG = "raft_payload_bytes"
 
@@ -235,7 +234,9 @@ def _is_replay_garbage(facts: Facts, rest: int) -> bool:
     """
     counts = facts.counts
     is_truncated = counts.raft_first_index <= counts.raft_snapshot_index
-    is_stale = 0 < facts.uptime_s < _FORCED_COLLECTION_S and facts.written_bytes < rest
+    is_stale = (
+        0 < facts.uptime_s < fitted.FORCED_COLLECTION_S and facts.written_bytes < rest
+    )
     return facts.is_restarted and facts.is_log_read and is_truncated and is_stale
 
 

@@ -23,6 +23,7 @@ from miniet.diagnosis.doctor.retention import (
     HOUR_S,
     chosen_retention_s,
     fitting_retention,
+    outgrows_revision_mode,
 )
 from miniet.diagnosis.doctor.setting_forms import Settings, setting_steps
 from miniet.diagnosis.evidence import etcd_flags
@@ -39,7 +40,6 @@ _MEMORY_VOLUME = (
 )
 _SLOW_DISK_BYTES_PER_S = 2 * MIB
 _TIMEOUT_MINUTES_MIN = 5
-_REVISION_MODE_INTERVAL_S = 300
 
 
 @dataclass(frozen=True)
@@ -126,7 +126,7 @@ def regular_compaction(
             "billions of revisions and never compacts."
         )
         advised = advised if is_shorter else retention
-    elif counts_revisions and fitting.seconds < _REVISION_MODE_INTERVAL_S:
+    elif counts_revisions and outgrows_revision_mode(case, quota_bytes):
         why = "In revision mode, etcd compacts only every 5 minutes."
     else:
         kept = retention

@@ -16,13 +16,15 @@ from miniet.diagnosis.doctor.thresholds import (
     ROOMY_SHARE,
     WASTE_BYTES_MIN,
 )
+from miniet.diagnosis.evidence.metrics import STARTED
 from miniet.memory.go_numbers import go_integer
-from miniet.memory.predict.calibration import BATCH_OPERATIONS
+from miniet.memory.predict.calibration import BATCH_OPERATIONS, FORCED_COLLECTION_S
 from miniet.memory.predict.planned_member import pair_bytes
 from miniet.releases import QUOTA_BYTES
 
 HOUR_S = 3600
 APISERVER_INTERVAL_S = 300
+_REVISION_MODE_INTERVAL_S = 300
 QUOTA_BYTES_MAX = 8 << 30
 """The largest quota that etcd's documentation recommends."""
 _RETENTIONS_S = (HOUR_S, 1800, 900, 600, 300, 120, 60)
@@ -35,6 +37,8 @@ _SERVED_SHARE = 0.25
 _SETTING = re.compile(r"compaction.?retention\W+(\d[\w.]*)", re.IGNORECASE)
 """Matches the retention in a flag, an environment variable or a config file."""
 _AT_MEAN_RATE = "If writes continue at their mean rate since startup"
+_FORECAST = re.compile(rf"{_AT_MEAN_RATE}.* the quota of (\S+ \w+).* keeps (.*), so ")
+"""Matches a `growth_note` on the quota; the groups are the quota and the period."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +86,22 @@ def is_growth_note(note: str) -> bool:
     return note.startswith(_AT_MEAN_RATE)
 
 
+def best_forecast(note: str, cluster_notes: Sequence[str]) -> str:
+    """Replace a note that history may fill the quota with the cluster's best such note.
+
+    Members apply the same writes. With equal settings, their forecasts differ only in
+    how well they know the rate. Any other note is returned unchanged.
+    """
+
+    def settings(text: str) -> tuple[str, ...]:
+        return found.groups() if (found := _FORECAST.match(text)) else ()
+
+    if not settings(note):
+        return note
+    alike = [each for each in cluster_notes if settings(each) == settings(note)]
+    return next((each for each in alike if "(measured over" in each), alike[0])
+
+
 def retention_rank(finding: Finding) -> tuple[bool, float]:
     """Return a sort key that puts quota warnings first, shortest retention first."""
     warns = warns_of_quota(finding)
@@ -108,9 +128,7 @@ def fitting_retention(case: Case, quota_bytes: int) -> Retention:
     chosen_s = chosen_retention_s(case)
     longest = chosen_s or HOUR_S
     candidates = [longest, *(each for each in _RETENTIONS_S if each < longest)]
-    # The steps raise the quota if the live keys take more than `ROOMY_SHARE` of it.
-    live_bytes = min(facts.live_data_bytes, ROOMY_SHARE * quota_bytes)
-    room_bytes = QUOTA_SHARE * quota_bytes - live_bytes
+    room_bytes = _room_bytes(case, quota_bytes)
 
     def history_bytes(retention: float) -> float:
         # Allow for bursts only in a retention that the doctor chooses.
@@ -137,6 +155,19 @@ def fitting_retention(case: Case, quota_bytes: int) -> Retention:
         f"NOSPACE {'will' if is_sure else 'can'} follow unless you also {remedy}."
     )
     return Retention(shortest, reason, fits=False)
+
+
+def outgrows_revision_mode(case: Case, quota_bytes: int) -> bool:
+    """Return whether history overflows between two compactions in revision mode."""
+    history = _history_bytes_per_s(case) * _REVISION_MODE_INTERVAL_S
+    return _knows_rate(case, quota_bytes) and history > _room_bytes(case, quota_bytes)
+
+
+def _room_bytes(case: Case, quota_bytes: int) -> float:
+    """Return how much history the backend can safely hold."""
+    # The steps raise the quota if the live keys take more than `ROOMY_SHARE` of it.
+    live_bytes = min(case.facts.live_data_bytes, ROOMY_SHARE * quota_bytes)
+    return QUOTA_SHARE * quota_bytes - live_bytes
 
 
 def _knows_rate(case: Case, quota_bytes: int) -> bool:
@@ -205,10 +236,12 @@ def growth_note(case: Case, findings: Sequence[Finding]) -> str:
         if any(map(warns_of_quota, findings)):
             return ""
         filling = f"{_AT_MEAN_RATE}, history may fill the quota of {size(quota)}"
-        if _knows_rate(case, quota):
-            filling = _filling(case, quota)
         advice = "write less or compact sooner"
-        if _may_be_catching_up(case):
+        if _knows_rate(case, quota):
+            filling, fitting = _filling(case, quota), fitting_retention(case, quota)
+            if fitting.fits and fitting.seconds < retention:
+                advice += f": a retention of {duration(fitting.seconds)} fits"
+        elif _may_be_catching_up(case):
             advice = "run `miniet doctor --cluster` for a retention that fits"
         return f"{filling}. etcd keeps history for {period}, so {advice}."
     if facts.uptime_s >= kept_s(case, retention):
@@ -226,9 +259,9 @@ def _filling(case: Case, quota_bytes: int) -> str:
     present_bytes = _quota_bytes(case)
     name = "the raised quota" if quota_bytes > present_bytes > 0 else "the quota"
     text = (
-        f"{_AT_MEAN_RATE} (measured over {duration(facts.uptime_s)}), history fills "
-        f"{name} of {size(quota_bytes)} within {duration(max(1, whole_s))} of a full "
-        "compaction"
+        f"{_AT_MEAN_RATE} (measured over {duration(_measured_s(case))}), history "
+        f"fills {name} of {size(quota_bytes)} within {duration(max(1, whole_s))} of a "
+        "full compaction"
     )
     # Without any compaction, the present history stays, so less time is left.
     left_s = (quota_bytes - counts.backend_in_use_bytes) / rate
@@ -245,11 +278,32 @@ def _history_bytes_per_s(case: Case) -> float:
     if not facts.uptime_s:
         return 0
     # Only a put that replaces a value adds to the history.
-    rewrites = max(counts.put_total - counts.key_count, facts.old_revision_count)
+    old = facts.old_revision_count
+    rewrites = max(counts.put_total - counts.key_count, old)
     each = pair_bytes(facts.mean_put_bytes)
-    # The rewritten values may be far larger than the mean, as the stored history shows.
+    # The rewritten values may be far larger or smaller than the mean put, such as
+    # status updates after an import. The stored history is a sample of them.
     history = max(rewrites * each, facts.history_bytes)
-    return min(history, counts.put_total * each) / facts.uptime_s
+    if facts.has_key_sizes and rewrites and (old or not facts.is_restarted):
+        replaced = max(0, facts.put_bytes - facts.read_live_bytes)
+        history = max(
+            rewrites * facts.history_bytes / max(1, old),
+            rewrites * pair_bytes(replaced // rewrites),
+        )
+    return min(history, counts.put_total * each) / _measured_s(case)
+
+
+def _measured_s(case: Case) -> float:
+    """Return the time from startup to the scrape, over which the writes are counted.
+
+    `uptime_s` ends at Go's last collection, so it omits the idle time since then.
+    """
+    facts = case.facts
+    elapsed_s = (facts.sample.time_s or 0) - facts.total(STARTED)
+    if facts.gogc is not None:
+        # Any longer time comes from a difference between the clocks of two hosts.
+        elapsed_s = min(elapsed_s, facts.uptime_s + FORCED_COLLECTION_S)
+    return max(elapsed_s, facts.uptime_s)
 
 
 def _retained_puts(case: Case, retention: float) -> float:

@@ -12,7 +12,7 @@ from miniet.diagnosis.doctor.finding import Step, by_hand, run
 from miniet.diagnosis.doctor.parts import rough_part
 from miniet.diagnosis.doctor.pending_pages import pending_bytes
 from miniet.diagnosis.doctor.remedies import Change
-from miniet.diagnosis.doctor.retention import QUOTA_BYTES_MAX
+from miniet.diagnosis.doctor.retention import QUOTA_BYTES_MAX, fitting_retention
 from miniet.diagnosis.doctor.thresholds import (
     NAMES_SHOWN,
     QUOTA_SHARE,
@@ -259,12 +259,19 @@ class Space:
             quota = min(quota, QUOTA_BYTES_MAX)
         return max(quota, *(each.quota_bytes for each in self.backends.values()))
 
+    def _outgrows(self, quota_bytes: int) -> bool:
+        """Return whether the evidence says that no retention fits this quota."""
+        retention = self._retention()
+        is_stated = retention is not None and bool(retention.reason)
+        return is_stated and not fitting_retention(self.case, quota_bytes).fits
+
     def _larger_quota(self, condition: str = "") -> Change:
         quota = self._larger_quota_bytes
         quotas = [each.quota_bytes for each in self.backends.values()]
         sentences = (
             f"{condition}, raise the quota." if condition else "Raise the quota.",
             "A larger backend needs more memory.",
+            "This quota is enough only if you write less." * self._outgrows(quota),
             "etcd recommends at most 8 GiB, so also delete what you can."
             * (quota > QUOTA_BYTES_MAX),
             "Do not lower the quota of any member."

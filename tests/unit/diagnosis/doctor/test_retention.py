@@ -13,7 +13,13 @@ from miniet.diagnosis.evidence.model import Identity
 from miniet.diagnosis.report import text
 from miniet.diagnosis.report.cluster_page import MemberReport, cluster_page
 from miniet.diagnosis.report.doctor_page import doctor_page
-from tests.unit.diagnosis.doctor.members import configured, first, page, scraped
+from tests.unit.diagnosis.doctor.members import (
+    STARTED_S,
+    configured,
+    first,
+    page,
+    scraped,
+)
 
 ALARM = 'etcd_debugging_server_alarms{alarm_type="NOSPACE",server_id="1"}'
 
@@ -185,6 +191,78 @@ def test_time_to_fill_the_quota_is_stated_once():
     assert page(filled(2048, 10)).count("fills the quota") == 1
 
 
+def at(evidence, uptime_s):
+    """Set the time of the scrape, which a live endpoint or a recording has."""
+    sample = replace(evidence.metrics[-1], time_s=STARTED_S + uptime_s)
+    return replace(evidence, metrics=(sample,))
+
+
+@pytest.mark.parametrize(
+    ("gogc", "scraped_s", "period"),
+    [
+        ("100", 77, "77 s"),
+        ("off", 600, "10 min"),
+        # Go collects every two minutes, so the clocks of the two hosts differ.
+        ("100", 7200, "2 min"),
+        ("100", -7200, "4 s"),
+    ],
+)
+def test_write_rate_includes_the_idle_time_since_the_last_collection(
+    gogc, scraped_s, period
+):
+    evidence = at(filled(1024, 4, share=0.3, flags={"GOGC": gogc}), scraped_s)
+    assert f"(measured over {period})" in page(evidence)
+
+
+def imported(rewrite_bytes, **values):
+    """Return a member that got 100 keys of 1 MiB, and then 1,000 rewrites."""
+    written = 1000 * rewrite_bytes
+    history = written // 10 if "compacted" in values else written
+    evidence = scraped(
+        **{"keys": 105, "puts": 1105, "put_bytes": 100 * MIB + written, **values},
+        db=101 + 1.1 * history / MIB,
+        uptime_s=60,
+        series={"etcd_server_quota_backend_bytes": 1024 * MIB},
+    )
+    keys = replace(KeyTally().facts(), live_bytes=100 * MIB, history_bytes=history)
+    return configured(replace(evidence, keys=keys), {"auto-compaction-retention": "1"})
+
+
+@pytest.mark.parametrize("values", [{}, {"compacted": 1006, "dropped": 900}])
+@pytest.mark.parametrize(("rewrite_bytes", "fills"), [(20, False), (30_000, True)])
+def test_import_of_large_values_does_not_count_as_history(rewrite_bytes, fills, values):
+    found = re.search(r"within (\d+) min", page(imported(rewrite_bytes, **values)))
+    assert bool(found) == fills
+    assert not found or 20 < int(found[1]) < 35
+
+
+def test_note_on_the_quota_names_a_retention_that_fits():
+    assert "compact sooner: a retention of 5 min fits." in page(imported(30_000))
+
+
+def test_cluster_report_has_one_forecast_from_a_member_that_knows_the_rate():
+    def member(name, uptime_s, txns):
+        sizes = {"db": 11, "keys": 1, "puts": 100, "put_bytes": 10 * MIB}
+        evidence = scraped(**sizes, txns=txns, peers=2, uptime_s=uptime_s)
+        evidence = configured(evidence, {"auto-compaction-retention": "1h"})
+        evidence = replace(evidence, identity=Identity(name=name))
+        return MemberReport(evidence, miniet.diagnose(evidence))
+
+    members = [member("a", 8, 0), member("b", 8, 100), member("c", 9, 100)]
+    report = " ".join(text.write(cluster_page(members)).split())
+    assert report.count("If writes continue") == 1
+    assert "a retention of 5 min fits." in report
+    assert "--cluster" not in report
+
+
+@pytest.mark.parametrize(("uptime_s", "is_enough"), [(5, False), (500, True)])
+def test_step_says_if_the_raised_quota_is_too_small_for_the_rate(uptime_s, is_enough):
+    keys = replace(KeyTally().facts(), live_bytes=55 * MIB, history_bytes=9 * MIB)
+    report = page(replace(mostly_live(uptime_s), keys=keys))
+    assert "Raise the quota." in report
+    assert ("is enough only if you write less" in report) != is_enough
+
+
 def test_retention_is_an_hour_if_the_write_rate_is_unknown():
     finding = first(filled(64, 0))
     assert advised_s(finding) == 3600
@@ -201,7 +279,8 @@ def test_retention_is_an_hour_if_the_write_rate_is_unknown():
         ("revision", "2m", 2000, "mode=periodic --auto-compaction-retention=2m"),
         ("revision", "10s", 10, "mode=periodic --auto-compaction-retention=10s"),
         ("revision", "1000", 2000, "lower auto-compaction-retention."),
-        ("revision", "1000", 400, "mode=periodic --auto-compaction-retention=1m"),
+        ("revision", "1000", 400, "lower auto-compaction-retention."),
+        ("revision", "1000", 330, "mode=periodic --auto-compaction-retention=1m"),
         ("revision", "3h", 2000, "mode=periodic --auto-compaction-retention=5m"),
         ("revision", "3h", 10**6, "mode=periodic --auto-compaction-retention=3h"),
     ],
