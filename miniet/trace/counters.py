@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from operator import sub
 
+from miniet.clock import monotonic
 from miniet.common.schema import KEY_BUCKET
 from miniet.common.units import KIB, counted, signed_size, size
 from miniet.memory.components import Component
@@ -18,6 +19,8 @@ from miniet.trace import marks
 from miniet.trace.samples import FILE, IN_USE
 
 _BEHIND_BYTES = 512 * KIB
+_EXIT_GAP_S = 0.03
+"""When Python exits, grpcio cancels its streams, and disconnects within this time."""
 _STEP_ITEMS = 256
 """Take a sample if this many keys were deleted or scanned since the last checkpoint,
 because that work creates large temporary lists."""
@@ -73,8 +76,9 @@ class Counters:
         self.events: Mapping[str, int] = self._read_events()
         # Connections that were open when the last request arrived.
         self._connection_count = 0
-        # Watchers that had closed while all of those connections were still open.
-        self._early_close_count = self.events[marks.CLOSE]
+        # Watchers that had closed while all of those connections stayed open.
+        self._early_close_count = self._close_count = self.events[marks.CLOSE]
+        self._closed_s = 0.0
         self.is_idle, self._is_deleting, self._is_scanning = True, False, False
         self._live_count, self._scanned_count = 0, member.backend.batch_tx.scanned_count
 
@@ -94,10 +98,7 @@ class Counters:
             return self._is_deleting
         if calls.requests_in_flight > 1:
             self.overlapped_bytes += traffic[0] - self._traffic[0]
-        if traffic[0] != self._traffic[0]:
-            self._connection_count = self._clients.count
-        if self._clients.count >= self._connection_count:
-            self._early_close_count = self._engine.watch.places.closed_total
+        self._follow_closes(has_request=traffic[0] != self._traffic[0])
         self._traffic = traffic
         engine, levels, is_due = self._engine, self._read_levels(), False
         if levels != self._levels:
@@ -117,9 +118,22 @@ class Counters:
         )
         return is_due or self._is_deleting or self._is_scanning
 
+    def _follow_closes(self, *, has_request: bool) -> None:
+        """Count a watcher's close as early once its client has clearly outlived it."""
+        if has_request:
+            self._connection_count = self._clients.count
+        count = self._engine.watch.places.closed_total
+        is_connected = self._clients.count >= self._connection_count
+        if count == self._early_close_count or not is_connected:
+            return
+        if count != self._close_count:
+            self._close_count, self._closed_s = count, monotonic()
+        if has_request or monotonic() - self._closed_s >= _EXIT_GAP_S:
+            self._early_close_count = count
+
     @property
     def late_close_count(self) -> int:
-        """How many watchers closed with their connections after the last request."""
+        """How many watchers closed after the last request, as their client left."""
         return self.events[marks.CLOSE] - self._early_close_count
 
     def state(self) -> object:

@@ -42,7 +42,7 @@ class Result:
     """Number of tombstones that the last compaction kept, because they are at its
     revision."""
     late_close_count: int = 0
-    """Number of watchers that closed with their connections after the last request."""
+    """Number of watchers that closed after the last request, as their client left."""
 
     def __setstate__(self, state: dict[str, object]) -> None:
         # Build the table again: the rows that an earlier release cached lack fields.

@@ -24,6 +24,8 @@ _STORE_SHARE, _STORE_BYTES_MIN = 0.25, 64 * KIB
 """The summary mentions a part of the backend if it has at least this fraction of the
 backend's growth, and at least this size."""
 _TOMBSTONES_MIN = 100
+_MANY_KEYS = 1000
+"""This many new keys get a sentence, even if they are small and share no prefix."""
 _LEADS = {
     "ranges": Causes.ranges,
     "watch events": Causes.events,
@@ -105,7 +107,7 @@ def _store(result: Result) -> Iterator[tuple[int, str]]:
         # paragraph last, so that it does not open the summary.
         is_notable = size_bytes >= _STORE_BYTES_MIN or any(r.late_count for r in rows)
         fills_quota = result.event_count(NOSPACE) and new_bytes >= least_bytes
-        is_large = new_bytes >= NOTICED_BYTES or fills_quota
+        is_large = new_bytes >= NOTICED_BYTES or key_growth >= _MANY_KEYS or fills_quota
         if text := _new_keys(rows, new_bytes if is_large else 0):
             yield size_bytes if is_notable else 0, text
 

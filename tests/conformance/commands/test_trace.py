@@ -56,6 +56,7 @@ if action == "cancel":
     watches[0].cancel()
     while b"watcher_total 2" not in urlopen(f"{url}/metrics").read():
         time.sleep(0.01)
+    time.sleep(0.3)  # otherwise the cancel is part of the exit
 os._exit(0)
 """
 

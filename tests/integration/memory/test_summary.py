@@ -4,11 +4,13 @@ import asyncio
 import re
 from contextlib import ExitStack, suppress
 from itertools import islice
+from random import Random
+from unittest.mock import patch
 
 import pytest
 
 import miniet
-from miniet.client import ClientError, SlowClient
+from miniet.client import ClientError, EtcdClient, SlowClient
 from miniet.client.watch import watcher_of
 from miniet.common.units import KIB, MIB
 from miniet.pb.rpc_pb2 import TxnRequest, WatchCreateRequest
@@ -503,6 +505,40 @@ def test_last_watcher_to_close_keeps_its_mark_if_the_program_runs_on(idle_s, is_
     names = [mark.name for mark in result_of(trace).without_exit_marks().marks]
     assert ("watcher closes" in names) == is_marked
     assert "closed" in names
+
+
+@pytest.mark.parametrize(("connected_s", "is_marked"), [(0.001, False), (0.1, True)])
+def test_streams_that_end_right_before_their_connection_are_part_of_the_exit(
+    connected_s, is_marked
+):
+    now_s = 0
+    with (
+        trace_clock(lambda: now_s),
+        patch("miniet.trace.counters.monotonic", lambda: now_s),
+        miniet.Server() as etcd,
+        etcd.trace_memory() as trace,
+    ):
+        with EtcdClient(etcd.endpoint) as client:
+            watches = [client.watch("key") for _ in range(3)]
+            watches[0].cancel()
+            wait_until(lambda: etcd.statistics().watch.open_count == 2, "the cancel")
+            trace.mark("cancelled")
+            now_s += connected_s
+            trace.mark("still connected")
+        wait_until(lambda: not etcd.statistics().watch.open_count, "the close")
+    names = [mark.name for mark in result_of(trace).without_exit_marks().marks]
+    assert ("watcher closes" in names) == is_marked
+
+
+@pytest.mark.parametrize(("count", "is_reported"), [(40, False), (1000, True)])
+def test_many_new_keys_without_a_common_prefix_are_reported(count, is_reported):
+    keys = [Random(n).randbytes(16).hex().encode() for n in range(count)]
+    with miniet.Server() as etcd, etcd.trace_memory() as trace:
+        for first in range(0, count, 40):
+            etcd.client().put_together(
+                (k, bytes(100)) for k in keys[first : first + 40]
+            )
+    assert (f"{count:,} new keys remained, with about" in text_of(trace)) == is_reported
 
 
 def test_few_large_new_keys_are_reported_with_their_size():
