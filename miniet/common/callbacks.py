@@ -9,7 +9,7 @@ import inspect
 from collections.abc import AsyncGenerator, Awaitable, Coroutine, Generator
 from contextlib import AsyncContextDecorator, ContextDecorator
 from functools import partial
-from types import CodeType
+from types import CodeType, GeneratorType
 
 
 def is_async(function: object) -> bool:
@@ -47,11 +47,16 @@ def check_function(
         )
 
 
-def check_result(name: str, result: object, *, may_yield: bool = False) -> None:
+def check_result(
+    name: str, result: object, *, function: object = None, may_yield: bool = False
+) -> None:
     """Raise `TypeError` if a function has returned its work instead of doing it.
 
-    A task or a future is accepted, because it runs by itself.
+    A task or a future is accepted, because it runs by itself. So is a generator
+    expression that `function` got from another function: that is how some clients
+    return the results of a request that they have already sent.
     """
+    may_yield = may_yield or _is_foreign_expression(result, function)
     if isinstance(result, Coroutine):
         result.close()  # otherwise Python also warns that it was never awaited
         problem = "a coroutine, which nothing would await"
@@ -74,8 +79,21 @@ def _is_block(value: object) -> bool:
     return is_decorator and hasattr(value, "gen")
 
 
+def _is_foreign_expression(result: object, function: object) -> bool:
+    """Return whether `result` is a generator expression from outside `function`."""
+    if not isinstance(result, GeneratorType) or result.gi_code.co_name != "<genexpr>":
+        return False
+    code = _code(function)
+    return code is not None and result.gi_code not in code.co_consts
+
+
 def _flags(function: object) -> int:
-    """Return the flags of the code that a call runs, or 0 if they are unknown.
+    code = _code(function)
+    return code.co_flags if code else 0
+
+
+def _code(function: object) -> CodeType | None:
+    """Return the code that a call runs, or None if it is unknown.
 
     `inspect.iscoroutinefunction` misses an object with an async `__call__`, and fails
     on a mock that has a function as its `spec`.
@@ -84,5 +102,5 @@ def _flags(function: object) -> int:
         function = function.func
     for each in (function, inspect.getattr_static(type(function), "__call__", None)):
         if isinstance(code := getattr(each, "__code__", None), CodeType):
-            return code.co_flags
-    return 0
+            return code
+    return None

@@ -175,10 +175,10 @@ class _Check:
         if self._after and self._position == len(self._history):
             # The callback may write or compact now, because no request is left that
             # this could disturb.
-            check_result("after", self._after(position))
+            check_result("after", self._after(position), function=self._after)
         elif self._after:
             with self._interference.read_only_code():
-                check_result("after", self._after(position))
+                check_result("after", self._after(position), function=self._after)
 
     def _switch_outage(self) -> None:
         """Begin or end the outage, if that is due before the next request."""

@@ -27,6 +27,11 @@ async def async_generator(position):
     yield
 
 
+def query(position):
+    """Return the results of finished work lazily, as a client's `get_prefix` does."""
+    return (each for each in range(position))
+
+
 @wraps(coroutine)
 def runs_the_coroutine(position):
     asyncio.run(coroutine(position))
@@ -60,7 +65,8 @@ REJECTED_BEFORE_A_CALL = {
 }
 REJECTED_AFTER_A_CALL = {
     "coroutine": lambda position: coroutine(position),
-    "generator": lambda position: (each for each in range(position)),
+    "generator": lambda position: generator(position),
+    "generator expression": lambda position: (each for each in range(position)),
     "async generator": lambda position: async_generator(position),
     "awaitable": lambda position: Awaitable(),
     "@contextmanager": contextmanager(generator),
@@ -72,6 +78,7 @@ ACCEPTED = {
     "wrapper that runs a coroutine": runs_the_coroutine,
     "class": Timer,
     "returns a future": lambda position: Future(),
+    "returns the results of a query": lambda position: query(position),
     "returns an iterator": lambda position: iter([]),
     "Mock": Mock(spec=plain),
     "MagicMock": MagicMock(spec=plain),
@@ -87,14 +94,15 @@ def test_function_that_cannot_run_is_rejected_without_calling_it(name):
 
 @pytest.mark.parametrize("name", REJECTED_AFTER_A_CALL)
 def test_function_that_returns_its_work_is_rejected(name):
+    function = REJECTED_AFTER_A_CALL[name]
     with pytest.raises(TypeError, match=r"^after returned an? "):
-        check_result("after", REJECTED_AFTER_A_CALL[name](0))
+        check_result("after", function(0), function=function)
 
 
 @pytest.mark.parametrize("name", ACCEPTED)
 def test_function_that_runs_is_accepted(name):
     assert check_function("after", ACCEPTED[name]) is None
-    assert check_result("after", ACCEPTED[name](0)) is None
+    assert check_result("after", ACCEPTED[name](0), function=ACCEPTED[name]) is None
 
 
 def test_task_is_accepted_because_it_runs_by_itself():
