@@ -386,6 +386,10 @@ class Controls(ABC):
         Heap sizes include other servers and nodes in this process. The call first waits
         for pending writes and commits the backend, unless a `hold` prevents that.
 
+        The estimate for etcd uses only the server's present counts. After several
+        compactions, it can be a tenth of etcd's keyIndex; the node's is closer. A
+        restart without `data_dir` drops the raft log, which etcd would reload.
+
         Raises:
             RuntimeError: tracemalloc is off in the server's process, or miniet is
                 compiled.

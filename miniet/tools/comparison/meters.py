@@ -129,10 +129,16 @@ class EtcdMeter:
     """Measures the first etcd from outside, and the live heap on the second.
 
     empty: the sizes before the experiment.
+    has_collected_first: whether a heap was measured on the first etcd.
+
+    Args:
+        may_collect_first: once the second etcd has failed, measure the heap on the
+            first, although that changes its RSS in later stages.
     """
 
-    def __init__(self, calls: MirroredCalls) -> None:
+    def __init__(self, calls: MirroredCalls, *, may_collect_first: bool) -> None:
         self._calls, self._first = calls, calls.member
+        self._may_collect_first, self.has_collected_first = may_collect_first, False
         self._empty_heap: _LiveHeap | None = None
         calls.before_restart = self._read_peak  # the restart ends this process
         calls.after_restart = self._after_restart
@@ -174,8 +180,7 @@ class EtcdMeter:
         file_bytes, activity = status.dbSize, self._activity(status, allocated_bytes)
         sizes: dict[str, int | None] = {}
         heap_bytes = None
-        self._calls.mirror.check()
-        if heap := self._calls.mirror.run(self._live_heap):
+        if heap := self._measure_heap():
             empty = self._empty_heap = self._empty_heap or heap
             heap_bytes = max(0, heap.total_bytes - empty.total_bytes)
             own = {k: max(0, heap.structures[k] - empty.structures[k]) for k in ON_HEAP}
@@ -241,10 +246,19 @@ class EtcdMeter:
             free_bytes=status.dbSize - status.dbSizeInUse,
         )
 
-    def _live_heap(self, second: EtcdCalls) -> _LiveHeap:
-        second.revision()  # a read waits for a running commit
+    def _measure_heap(self) -> _LiveHeap | None:
+        self._calls.mirror.check()
+        heap = self._calls.mirror.run(self._live_heap)
+        if heap is None and self._may_collect_first:
+            self.has_collected_first = True
+            with suppress(MinietError, OSError):
+                return self._live_heap(self._calls)
+        return heap
+
+    def _live_heap(self, etcd: EtcdCalls) -> _LiveHeap:
+        etcd.revision()  # a read waits for a running commit
         for _ in range(3):  # the second collection empties gRPC's buffer pools
-            text = _page(second.member, "/debug/pprof/heap?gc=1&debug=1")
+            text = _page(etcd.member, "/debug/pprof/heap?gc=1&debug=1")
         return _split(text, self._calls.mirror.long_key_bytes)
 
 

@@ -20,6 +20,7 @@ from miniet.client import ClientError
 from miniet.client.calls import REQUEST_NAMES
 from miniet.memory.process import connection_count
 from miniet.pb import rpc_pb2 as pb
+from miniet.server.errors import StartError
 from miniet.tools.comparison.etcd_calls import EtcdCalls
 
 Result = TypeVar("Result")
@@ -46,11 +47,15 @@ class Mirror:
     long_key_bytes: the total length of the distinct long keys that were put.
 
     Args:
+        second: its client, or the error that kept it from starting.
         quota_bytes: the backend quota of the first etcd. The second must have none.
     """
 
-    def __init__(self, first: EtcdCalls, second: EtcdCalls, quota_bytes: int) -> None:
-        self._first, self._second = first, second
+    def __init__(
+        self, first: EtcdCalls, second: EtcdCalls | StartError, quota_bytes: int
+    ) -> None:
+        self._first = first
+        self._second = None if isinstance(second, StartError) else second
         self._quota_bytes = quota_bytes
         # Ctrl-C can leave the locks of a thread pool or a semaphore held, but not those
         # of a SimpleQueue.
@@ -60,7 +65,7 @@ class Mirror:
         self._extra_entries_max = 0  # raft entries that only the first may have
         self._long_key_hashes: set[int] = set()
         self.long_key_bytes = 0
-        self.failure = ""
+        self.failure = "" if self._second else f"did not start ({second})"
         self._sender.start()
 
     def _run_jobs(self) -> None:
@@ -87,13 +92,15 @@ class Mirror:
         return self._try(action)
 
     def _try(self, action: Callable[[EtcdCalls], Result]) -> Result | None:
-        if self.failure:
+        if self.failure or self._second is None:
             return None
         try:
             return action(self._second)
         except Exception as error:  # nothing on the second may end the experiment
             member = self._second.member
-            self._give_up(f"failed ({error if member.is_running else member.state})")
+            # The last line of an exited etcd's log may be unrelated, so leave it out.
+            ending = member.state.partition(": ")[0]
+            self._give_up(f"failed ({error if member.is_running else ending})")
             return None
 
     @contextmanager
@@ -156,7 +163,7 @@ class Mirror:
         first = self._first.status()
         ahead_max = len(self._in_flight) + self._extra_entries_max
         second = self.run(EtcdCalls.status)
-        if second is None:
+        if second is None or self._second is None:
             return
         missed = first.raftIndex - second.raftIndex - ahead_max
         if first.header.revision <= second.header.revision:
@@ -170,7 +177,8 @@ class Mirror:
 
     def _give_up(self, reason: str) -> None:
         self.failure = self.failure or reason
-        self._second.member.kill()
+        if self._second:
+            self._second.member.kill()
 
 
 def _only_reads(txn: Any) -> bool:

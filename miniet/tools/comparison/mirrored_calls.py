@@ -15,6 +15,7 @@ from miniet.client.etcd import CALLS_IN_FLIGHT
 from miniet.client.watch import WatchStream
 from miniet.embedded.cluster.member import Member
 from miniet.pb import rpc_pb2 as pb
+from miniet.server.errors import StartError
 from miniet.tools.comparison.etcd_calls import EtcdCalls, PendingEvents
 from miniet.tools.comparison.mirror import Mirror
 
@@ -29,7 +30,9 @@ class MirroredCalls(EtcdCalls):
     unread_range_count: ranges whose response was not read, or that failed.
     """
 
-    def __init__(self, first: Member, second: EtcdCalls, quota_bytes: int) -> None:
+    def __init__(
+        self, first: Member, second: EtcdCalls | StartError, quota_bytes: int
+    ) -> None:
         super().__init__(first)
         self.mirror = Mirror(self, second, quota_bytes)
         self.on_response: Callable[[Message], None] = lambda _: None

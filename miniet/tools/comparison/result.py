@@ -50,13 +50,17 @@ class NodeReading:
 
     __setstate__ = _unpickle
 
+    def __post_init__(self) -> None:
+        if not isinstance(self.sizes, NodeSizes):  # such as a dict from JSON
+            object.__setattr__(self, "sizes", NodeSizes(self.sizes))
+
 
 @dataclass(frozen=True, slots=True)
 class EtcdReading:
     """A real etcd at the end of a stage; None if a value could not be measured.
 
-    heap_bytes: Go's live heap, minus that of the empty member. None if the second etcd,
-        which measures it, has failed.
+    heap_bytes: Go's live heap, minus that of the empty member. With `node=False`, it is
+        None if the second etcd, which measures it, has failed.
     start_rss_bytes, peak_rss_bytes: the RSS when the stage began, and its peak.
     allocated_bytes: all that Go allocated in the stage, even if it was freed again.
         None after a restart. The table omits it.

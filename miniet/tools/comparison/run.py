@@ -18,6 +18,7 @@ from miniet.embedded.cluster.real_etcd import release_of_binary
 from miniet.memory.go_numbers import go_integer
 from miniet.node import ToyNode, limits
 from miniet.node.settings import emulated, truncation
+from miniet.server.errors import StartError
 from miniet.tools.comparison import arguments
 from miniet.tools.comparison.etcd_calls import EtcdCalls
 from miniet.tools.comparison.explanations import Activity
@@ -121,7 +122,7 @@ def compare_memory(
     on_node: _Run[NodeReading] | None = None
     on_etcd: _Run[EtcdReading] | None = None
     empty: Mapping[str, int] = {}
-    notes = []
+    notes: list[str] = []
     with ExitStack() as stack:
         was_tracing = stack.enter_context(_restoring_tracemalloc())
         if node:
@@ -130,15 +131,14 @@ def compare_memory(
                 tracemalloc.stop()
         if binary:
             _show_progress(f"starting etcd {release.name}")
-            calls = _start_etcds(binary, flags, stack)
-            meter = EtcdMeter(calls)
+            # Programs that compare with the node rely on `heap_bytes` being a number.
+            # With node=False, an undisturbed RSS matters more.
+            first_flags = [*flags, "--enable-pprof"] if node else flags
+            calls = _start_etcds(binary, first_flags, stack)
+            meter = EtcdMeter(calls, may_collect_first=node)
             on_etcd = _run(experiment, calls, meter, f"etcd {release.name}")
             empty = meter.empty
-            if on_etcd.readings[-1].heap_bytes is None:
-                notes.append(
-                    "The rows with ? are unknown: they are measured on a second etcd, "
-                    f"which {calls.mirror.failure}."
-                )
+            notes += _mirror_notes(meter, calls.mirror.failure, on_etcd.readings[-1])
 
     stages = _paired(on_node, on_etcd)
     activities = (on_etcd or on_node or _Run()).activities
@@ -146,6 +146,20 @@ def compare_memory(
         notes.append("Requests after the last yield were not measured; add a yield.")
     summary = Summary(release, rule, stages, empty, activities)
     return MemoryComparison(release.name, stages, summary.text(notes))
+
+
+def _mirror_notes(meter: EtcdMeter, failure: str, last: EtcdReading) -> Iterator[str]:
+    """Yield a note if the second etcd could not measure the heap."""
+    if last.heap_bytes is None:
+        yield (
+            "The rows with ? are unknown: they are measured on a second etcd, "
+            f"which {failure}."
+        )
+    elif meter.has_collected_first:
+        yield (
+            f"The second etcd {failure}, so the heap was measured on the first; that "
+            "forces garbage collections, which can lower the RSS of later stages."
+        )
 
 
 @contextmanager
@@ -173,11 +187,13 @@ def _start_etcds(binary: str, flags: list[str], stack: ExitStack) -> MirroredCal
     """
 
     def start(flags: list[str], environment: dict[str, str]) -> Member:
-        directory = stack.enter_context(TemporaryDirectory())
-        options: dict[str, Any] = {"environment": environment, "has_gates": False}
-        cluster = Cluster(1, directory, command=binary, flags=flags, **options)
-        member = stack.enter_context(cluster).leader
-        stack.callback(member.kill)  # a graceful stop would save the data first
+        with ExitStack() as own:  # after a failure, free the disk space immediately
+            directory = own.enter_context(TemporaryDirectory())
+            options: dict[str, Any] = {"environment": environment, "has_gates": False}
+            cluster = Cluster(1, directory, command=binary, flags=flags, **options)
+            member = own.enter_context(cluster).leader
+            own.callback(member.kill)  # a graceful stop would save the data first
+            stack.enter_context(own.pop_all())
         return member
 
     quota_flag = "--quota-backend-bytes"
@@ -190,11 +206,16 @@ def _start_etcds(binary: str, flags: list[str], stack: ExitStack) -> MirroredCal
     own_flags = ["--enable-pprof", f"{quota_flag}=-1"]
     if release_of_binary(binary).minor > 4:  # only some patches of 3.4 have this flag
         own_flags.append("--unsafe-no-fsync")
-    second = start([*flags, *own_flags], environment)
+    shared = [each for each in flags if not each.startswith("--listen-metrics-urls")]
+    second: EtcdCalls | StartError
+    try:
+        member = start([*shared, *own_flags], environment)
+        second = stack.enter_context(EtcdCalls(member))
+    except StartError as error:
+        second = error
     quotas = (each.partition("=")[2] for each in flags if each.startswith(quota_flag))
     quota_bytes = go_integer([*quotas][-1]) or _DEFAULT_QUOTA_BYTES
-    to_second = stack.enter_context(EtcdCalls(second))
-    calls = stack.enter_context(MirroredCalls(first, to_second, quota_bytes))
+    calls = stack.enter_context(MirroredCalls(first, second, quota_bytes))
     stack.callback(calls.mirror.close)
     return calls
 
@@ -208,7 +229,8 @@ def _run_on_node(
             node.delete("absent")  # adds an entry, but no revision
         # Keep one entry, as a plain node has. More tiny entries would lower the mean
         # entry size, on which the estimate for etcd is based.
-        node.raft_log.compact(_START_INDEX - 1)
+        if node.raft_log.first_index() < _START_INDEX:
+            node.raft_log.compact(_START_INDEX - 1)
         if not tracemalloc.is_tracing():
             tracemalloc.start()
         return _run(experiment, node, NodeMeter(node), "the toy node")

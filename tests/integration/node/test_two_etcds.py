@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import socket
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -377,6 +378,51 @@ def test_heap_is_reported_as_unknown_once_the_second_etcd_differs(disturb, reaso
     assert after.heap_bytes is after.sizes.get("raft log") is None
     assert re.search(r"raft log +0.0 +\?\n", str(result))
     assert re.fullmatch(rf"The rows with \? are unknown.* {reason}.*", summary(result))
+
+
+def test_experiment_with_its_own_client_gets_its_heap_from_the_first_etcd():
+    def write(client):
+        for _ in range(20):
+            client.put("key", bytes(MIB))
+
+    def experiment(etcd):
+        yield "before"
+        if isinstance(etcd, miniet.ToyNode):
+            write(etcd)
+        else:
+            with EtcdClient(etcd.endpoint.address) as other:
+                write(other)
+        yield "after"
+
+    result = miniet.compare_memory(experiment, binary_of("3.6"))
+    assert 20 * MIB < result.stages[1].etcd.heap_bytes < 45 * MIB
+    assert mib(result, "raft log") == pytest.approx([0, 20], abs=8)
+    assert re.search("own client.* forces garbage collections", summary(result))
+
+
+@pytest.mark.parametrize("node", [True, False])
+def test_experiment_runs_if_only_the_first_etcd_starts(monkeypatch, node):
+    def cluster(*arguments, flags, **options):
+        if "--quota-backend-bytes=-1" in flags:
+            flags = [*flags, "--heartbeat-interval=100000"]
+        return miniet.Cluster(*arguments, flags=flags, **options)
+
+    def experiment(etcd):
+        etcd.watch("key")
+        etcd.put("key", bytes(MIB))
+        etcd.restart()
+
+    monkeypatch.setattr("miniet.tools.comparison.run.Cluster", cluster)
+    result = miniet.compare_memory(experiment, binary_of("3.6"), node=node)
+    assert (result.stages[0].etcd.heap_bytes is not None) == node
+    assert re.search("did not start .*heartbeat-interval", summary(result))
+
+
+def test_only_the_first_etcd_listens_on_the_metrics_url():
+    with socket.create_server(("127.0.0.1", 0)) as unused:
+        url = f"http://127.0.0.1:{unused.getsockname()[1]}"
+    result = on_etcd(lambda etcd: etcd.put("key"), listen_metrics_urls=url)
+    assert "?" not in str(result)
 
 
 def test_flags_reach_etcd_under_their_own_names_and_under_those_of_server():
