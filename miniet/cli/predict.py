@@ -334,6 +334,11 @@ def _notes(subject: "_Load | _Captured") -> Iterator[str]:
                 "This limit holds only once new writes have truncated the raft log: "
                 "the first restart with new flags still reads the present WAL."
             )
+    elif (keys := subject.workload.keys) > max(1, subject.workload.puts):
+        yield (
+            f"This result has {subject.workload.puts:,} of the {keys:,} keys, "
+            f"because each key needs a put. To include all, pass --puts={keys} or more."
+        )
     is_changed = given.get(CATCH_UP, str(CATCHUP_ENTRIES)) != str(CATCHUP_ENTRIES)
     if is_changed and not subject.profile.release.catch_up_flag:
         yield (

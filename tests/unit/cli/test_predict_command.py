@@ -32,6 +32,21 @@ def stages(*words: str) -> dict[str, Any]:
     return {stage["name"]: stage["prediction"] for stage in document["stages"]}
 
 
+@pytest.mark.parametrize("output", [(), ("--limit",), ("--json",)])
+@pytest.mark.parametrize(
+    ("puts", "has_note"),
+    [((), True), (("--puts=999",), True), (("--puts=1000",), False)],
+)
+def test_keys_that_no_put_creates_get_a_note(puts, has_note, output):
+    result = predict("--keys=1000", *puts, *output)
+    assert result.exit_code == 0
+    assert ("pass --puts=1000" in " ".join(result.output.split())) == has_note
+
+
+def test_workload_without_keys_gets_no_note_about_them():
+    assert "--puts" not in predict("--leases=10").output
+
+
 def test_case_study_prediction_fits_in_80_columns() -> None:
     result = predict(*CASE_STUDY)
     assert result.exit_code == 0
