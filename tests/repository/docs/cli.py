@@ -12,13 +12,13 @@ from miniet.cli.group import COMMANDS, main
 from miniet.server.settings.config import FIELD_OF_FLAG
 
 _QUESTIONS = {
-    "demo": "Why does etcd use 2 GB for one key?",
+    "demo": "Why does etcd use 2 GB for one key? How does each structure grow?",
     "explore": "What does each request do to the five structures?",
-    "lab": "What does each structure cost at scale, in a ready-made experiment?",
+    "lab run": "What does each structure cost at scale, in a ready-made experiment?",
     "compare_memory": "What does my own experiment cost on a real etcd?",
-    "trace": "Which of my program's keys and requests use memory?",
-    "inspect": "Which entries, revisions and leases does a server or a backup contain?",
-    "memory": "How much memory does each component of a server use now?",
+    "trace": "Which keys and requests of my etcd client use memory?",
+    "inspect": "What is in a snapshot file, a data directory or a running miniet?",
+    "memory": "What are a server's detailed memory statistics, by component?",
     "predict": "How much memory will a planned workload need?",
     "doctor": "Why does my etcd use so much memory, and what is the fix?",
     "view": "Can I follow that diagnosis live, and compare other settings?",
@@ -67,7 +67,8 @@ def all_commands(group=main, path="miniet") -> Iterator[tuple[str, click.Command
 def page() -> str:
     """Return the page as Markdown."""
     answers = [(question, _link(name)) for name, question in _QUESTIONS.items()]
-    others = ", ".join(_link(name) for name in COMMANDS if name not in _QUESTIONS)
+    answered = {name.split()[0] for name in _QUESTIONS}
+    others = ", ".join(_link(name) for name in COMMANDS if name not in answered)
     parts = [
         "# CLI reference\n",
         _table(("Your question", "Use"), answers),
@@ -91,7 +92,7 @@ def page() -> str:
 def _link(name):
     if name in _CALLS:
         return f"[`miniet.{name}()`]({_CALLS[name]})"
-    return f"[`miniet {name}`](#miniet-{name})"
+    return f"[`miniet {name}`](#miniet-{name.replace(' ', '-')})"
 
 
 def _paragraphs(text, guide):
