@@ -37,6 +37,7 @@ _SERVED_SHARE = 0.25
 _SETTING = re.compile(r"compaction.?retention\W+(\d[\w.]*)", re.IGNORECASE)
 """Matches the retention in a flag, an environment variable or a config file."""
 _AT_MEAN_RATE = "If writes continue at their mean rate since startup"
+_AFTER_NOSPACE = " The real rate can be higher, because NOSPACE stops writes."
 _FORECAST = re.compile(rf"{_AT_MEAN_RATE}.* the quota of (\S+ \w+).* keeps (.*), so ")
 """Matches a `growth_note` on the quota; the groups are the quota and the period."""
 
@@ -138,9 +139,10 @@ def fitting_retention(case: Case, quota_bytes: int) -> Retention:
     if not _knows_rate(case, quota_bytes) or history_bytes(longest) <= room_bytes:
         return Retention(longest)
     reason = f"{_filling(case, quota_bytes)}."
+    caveat = _AFTER_NOSPACE if _is_full(case) else ""
     for seconds in candidates:
         if history_bytes(seconds) <= room_bytes:
-            return Retention(seconds, reason)
+            return Retention(seconds, reason + caveat)
     shortest, remedy = candidates[-1], "write less"
     used_bytes = facts.live_data_bytes + history_bytes(shortest)
     needed = ceil(used_bytes / QUOTA_SHARE / MIB) * MIB
@@ -154,7 +156,7 @@ def fitting_retention(case: Case, quota_bytes: int) -> Retention:
         f" At that rate, even a retention of {duration(shortest)} is not safe: "
         f"NOSPACE {'will' if is_sure else 'can'} follow unless you also {remedy}."
     )
-    return Retention(shortest, reason, fits=False)
+    return Retention(shortest, reason + caveat, fits=False)
 
 
 def outgrows_revision_mode(case: Case, quota_bytes: int) -> bool:
@@ -265,11 +267,17 @@ def _filling(case: Case, quota_bytes: int) -> str:
     )
     # Without any compaction, the present history stays, so less time is left.
     left_s = (quota_bytes - counts.backend_in_use_bytes) / rate
-    has_room = counts.backend_size_bytes + facts.request_bytes_max < quota_bytes
     is_growing = counts.compact_revision <= 0 and quota_bytes == present_bytes
-    if is_growing and has_room and left_s < QUOTA_SHARE * whole_s:
+    if is_growing and not _is_full(case) and left_s < QUOTA_SHARE * whole_s:
         text += f", and {duration(max(1, left_s))} from now without one"
     return text
+
+
+def _is_full(case: Case) -> bool:
+    """Return whether the backend is close enough to its quota to reject a put."""
+    facts = case.facts
+    needed_bytes = facts.counts.backend_size_bytes + facts.request_bytes_max
+    return 0 < _quota_bytes(case) <= needed_bytes
 
 
 def _history_bytes_per_s(case: Case) -> float:
@@ -281,10 +289,11 @@ def _history_bytes_per_s(case: Case) -> float:
     old = facts.old_revision_count
     rewrites = max(counts.put_total - counts.key_count, old)
     each = pair_bytes(facts.mean_put_bytes)
-    # The rewritten values may be far larger or smaller than the mean put, such as
-    # status updates after an import. The stored history is a sample of them.
+    # The rewritten values may be far larger than the mean, as the stored history shows.
     history = max(rewrites * each, facts.history_bytes)
-    if facts.has_key_sizes and rewrites and (old or not facts.is_restarted):
+    if facts.has_key_sizes and rewrites and not facts.is_restarted:
+        # They may also be far smaller, such as status updates after an import. Without
+        # a restart, all bytes that were put and are not live have become history.
         replaced = max(0, facts.put_bytes - facts.read_live_bytes)
         history = max(
             rewrites * facts.history_bytes / max(1, old),
@@ -296,9 +305,12 @@ def _history_bytes_per_s(case: Case) -> float:
 def _measured_s(case: Case) -> float:
     """Return the time from startup to the scrape, over which the writes are counted.
 
-    `uptime_s` ends at Go's last collection, so it omits the idle time since then.
+    `uptime_s` ends at Go's last collection, so it omits the idle time since then. For
+    a full backend, that is closer to the time in which puts could succeed.
     """
     facts = case.facts
+    if _is_full(case):
+        return facts.uptime_s
     elapsed_s = (facts.sample.time_s or 0) - facts.total(STARTED)
     if facts.gogc is not None:
         # Any longer time comes from a difference between the clocks of two hosts.

@@ -236,6 +236,26 @@ def test_import_of_large_values_does_not_count_as_history(rewrite_bytes, fills, 
     assert not found or 20 < int(found[1]) < 35
 
 
+def test_rewrites_of_keys_from_before_a_restart_count_although_compacted():
+    """The stored history has only the heartbeats that followed the compaction."""
+    evidence = scraped(
+        **{"db": 42, "keys": 400, "puts": 980, "revision": 1381, "compacted": 781},
+        put_bytes=38 * MIB,
+        uptime_s=10,
+        series={"etcd_server_quota_backend_bytes": 256 * MIB},
+    )
+    keys = replace(KeyTally().facts(), live_bytes=40 * MIB, history_bytes=12_000)
+    flags = {"auto-compaction-retention": "1"}
+    assert "fills the quota" in page(configured(replace(evidence, keys=keys), flags))
+
+
+def test_time_under_nospace_does_not_lower_the_write_rate_unnoticed():
+    report = page(at(filled(64, 31), 106))
+    assert "(measured over 31 s)" in report
+    assert "The real rate can be higher" in report
+    assert "The real rate" not in page(filled(1024, 31, share=0.3))
+
+
 def test_note_on_the_quota_names_a_retention_that_fits():
     assert "compact sooner: a retention of 5 min fits." in page(imported(30_000))
 
