@@ -20,7 +20,8 @@ from miniet.trace.samples import FILE, IN_USE
 
 _BEHIND_BYTES = 512 * KIB
 _EXIT_GAP_S = 0.03
-"""When Python exits, grpcio cancels its streams, and disconnects within this time."""
+"""When Python exits, grpcio cancels its streams one by one, and then disconnects. None
+of the pauses in that series is this long."""
 _STEP_ITEMS = 256
 """Take a sample if this many keys were deleted or scanned since the last checkpoint,
 because that work creates large temporary lists."""
@@ -78,7 +79,8 @@ class Counters:
         self._connection_count = 0
         # Watchers that had closed while all of those connections stayed open.
         self._early_close_count = self._close_count = self.events[marks.CLOSE]
-        self._closed_s = 0.0
+        # When the latest series of closes began and ended; see `_EXIT_GAP_S`.
+        self._first_close_s = self._last_close_s = 0.0
         self.is_idle, self._is_deleting, self._is_scanning = True, False, False
         self._live_count, self._scanned_count = 0, member.backend.batch_tx.scanned_count
 
@@ -119,16 +121,19 @@ class Counters:
         return is_due or self._is_deleting or self._is_scanning
 
     def _follow_closes(self, *, has_request: bool) -> None:
-        """Count a watcher's close as early once its client has clearly outlived it."""
+        """Count a watcher's close as early once it cannot be part of an exit."""
         if has_request:
             self._connection_count = self._clients.count
         count = self._engine.watch.places.closed_total
         is_connected = self._clients.count >= self._connection_count
         if count == self._early_close_count or not is_connected:
             return
+        now_s = monotonic()
+        if now_s - self._last_close_s >= _EXIT_GAP_S:
+            self._early_close_count, self._first_close_s = self._close_count, now_s
         if count != self._close_count:
-            self._close_count, self._closed_s = count, monotonic()
-        if has_request or monotonic() - self._closed_s >= _EXIT_GAP_S:
+            self._close_count, self._last_close_s = count, now_s
+        if has_request or now_s - self._first_close_s >= marks.EXIT_S:
             self._early_close_count = count
 
     @property

@@ -20,6 +20,9 @@ LOG_HELD = "snapshot send holds the log"
 LOG_RELEASED = "snapshot send releases the log"
 NOSPACE = "NOSPACE alarm"
 
+EXIT_S = 0.5
+"""The server notices within this time that a program has exited."""
+
 _COMPONENTS = {
     **dict.fromkeys((TRUNCATION, LOG_HELD, LOG_RELEASED), Component.RAFT),
     **dict.fromkeys((EXPIRY, REVOCATION), Component.LEASE),

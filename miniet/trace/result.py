@@ -10,13 +10,10 @@ from miniet.memory.components import Component
 from miniet.releases import Truncation
 from miniet.trace.end import TraceEnd
 from miniet.trace.key_table import KeyRow, key_table
-from miniet.trace.marks import CLOSE, Mark
+from miniet.trace.marks import CLOSE, EXIT_S, Mark
 from miniet.trace.peak import Peak
 from miniet.trace.samples import BACKEND_ROWS, HEAP, Samples
 from miniet.trace.usage import Usage
-
-_EXIT_S = 0.5
-"""The server notices within this time that a program has exited."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -85,7 +82,7 @@ class Result:
         """
         count, later_s = self.late_close_count, self.samples.all[-1].time_s
         for sample in reversed(self.samples.all):
-            if later_s - sample.time_s > _EXIT_S:
+            if later_s - sample.time_s > EXIT_S:
                 break
             for mark in [m for m in sample.marks if m.name == CLOSE and not m.is_own]:
                 removed = min(count, sample.marks[mark])

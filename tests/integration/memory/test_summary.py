@@ -530,6 +530,27 @@ def test_streams_that_end_right_before_their_connection_are_part_of_the_exit(
     assert ("watcher closes" in names) == is_marked
 
 
+def test_watchers_that_are_cancelled_one_by_one_keep_their_mark():
+    now_s = 0
+    with (
+        trace_clock(lambda: now_s),
+        patch("miniet.trace.counters.monotonic", lambda: now_s),
+        miniet.Server() as etcd,
+        etcd.trace_memory() as trace,
+        EtcdClient(etcd.endpoint) as client,
+    ):
+        watches = [client.watch("key") for _ in range(40)]
+        while watches:
+            now_s += 0.02
+            watches.pop().cancel()
+            wait_until(
+                lambda: etcd.statistics().watch.open_count == len(watches), "the cancel"
+            )
+            trace.mark("cancelled")
+    marks = result_of(trace).without_exit_marks().marks
+    assert [mark.count for mark in marks if mark.name == "watcher closes"] == [40]
+
+
 @pytest.mark.parametrize(("count", "is_reported"), [(40, False), (1000, True)])
 def test_many_new_keys_without_a_common_prefix_are_reported(count, is_reported):
     keys = [Random(n).randbytes(16).hex().encode() for n in range(count)]
