@@ -83,7 +83,7 @@ def _is_foreign_expression(result: object, function: object) -> bool:
     """Return whether `result` is a generator expression from outside `function`."""
     if not isinstance(result, GeneratorType) or result.gi_code.co_name != "<genexpr>":
         return False
-    code = _code(function)
+    code = _code(inspect.unwrap(function) if callable(function) else None)
     return code is not None and result.gi_code not in code.co_consts
 
 

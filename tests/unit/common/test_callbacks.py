@@ -67,6 +67,7 @@ REJECTED_AFTER_A_CALL = {
     "coroutine": lambda position: coroutine(position),
     "generator": lambda position: generator(position),
     "generator expression": lambda position: (each for each in range(position)),
+    "decorated generator expression": wraps(query)(lambda position: query(position)),
     "async generator": lambda position: async_generator(position),
     "awaitable": lambda position: Awaitable(),
     "@contextmanager": contextmanager(generator),
