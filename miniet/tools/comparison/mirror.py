@@ -7,6 +7,7 @@ something in a structure, but no ranges.
 """
 
 import queue
+import shutil
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -18,6 +19,7 @@ from google.protobuf.message import Message
 
 from miniet.client import ClientError
 from miniet.client.calls import REQUEST_NAMES
+from miniet.common.units import MIB
 from miniet.memory.process import connection_count
 from miniet.pb import rpc_pb2 as pb
 from miniet.server.errors import StartError
@@ -32,6 +34,8 @@ timers for lease expiry and automatic compaction. The slower one soon catches up
 _STOP_S_MAX = 10
 _BACKLOG_MAX = 8
 """Writes by which the second etcd may lag. With more, its leases would lag too."""
+_FREE_BYTES_MIN = 160 * MIB
+"""Disk space for both etcds to allocate a WAL file and extend their backend."""
 _LONG_KEY_BYTES = 513  # `owner_of` takes a key of this length for a value
 _OWN_ENTRIES_MAX = 10
 """Raft entries without a revision, such as for automatic compactions, by which the
@@ -102,6 +106,15 @@ class Mirror:
             ending = member.state.partition(": ")[0]
             self._give_up(f"failed ({error if member.is_running else ending})")
             return None
+
+    def leave_disk_space(self, method: str) -> None:
+        """Give up if the first etcd may need the second's disk space for a request."""
+        directory, needed_bytes = self._first.member.data_dir, _FREE_BYTES_MIN
+        with suppress(OSError):
+            if method.endswith("/Defragment"):
+                needed_bytes += (directory / "member/snap/db").stat().st_size
+            if not self.failure and shutil.disk_usage(directory).free < needed_bytes:
+                self._give_up("was stopped because the disk was nearly full")
 
     @contextmanager
     def sending(self) -> Iterator[None]:
@@ -179,6 +192,7 @@ class Mirror:
         self.failure = self.failure or reason
         if self._second:
             self._second.member.kill()
+            shutil.rmtree(self._second.member.data_dir, ignore_errors=True)
 
 
 def _only_reads(txn: Any) -> bool:

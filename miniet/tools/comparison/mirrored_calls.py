@@ -52,6 +52,7 @@ class MirroredCalls(EtcdCalls):
         timeout_s: float | None = None,
     ) -> Response:
         """Call the first etcd, and repeat a write on the second."""
+        self.mirror.leave_disk_space(method)
         with self.mirror.sending():
             try:
                 response = super().call(

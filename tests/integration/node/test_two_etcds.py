@@ -9,6 +9,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
+from types import SimpleNamespace
 from urllib.request import ProxyHandler, build_opener
 
 import pytest
@@ -416,6 +417,18 @@ def test_experiment_runs_if_only_the_first_etcd_starts(monkeypatch, node):
     result = miniet.compare_memory(experiment, binary_of("3.6"), node=node)
     assert (result.stages[0].etcd.heap_bytes is not None) == node
     assert re.search("did not start .*heartbeat-interval", summary(result))
+
+
+def test_second_etcd_frees_its_disk_space_before_the_first_needs_it(monkeypatch):
+    def experiment(etcd):
+        directory = second_of(etcd).member.data_dir
+        for free_mib, has_second in (200, True), (100, False):
+            usage = SimpleNamespace(free=free_mib * MIB)
+            monkeypatch.setattr("shutil.disk_usage", lambda _, usage=usage: usage)
+            etcd.put("key")
+            assert directory.exists() == has_second
+
+    assert "the disk was nearly full" in summary(on_etcd(experiment))
 
 
 def test_only_the_first_etcd_listens_on_the_metrics_url():
