@@ -251,6 +251,13 @@ class Facts(RaftFacts):
         """The keys with the largest values."""
         return self.evidence.keys.largest if self.evidence.keys else ()
 
+    @property
+    def compaction_count(self) -> float:
+        """The number of compactions since startup."""
+        return self.total(
+            "etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds_count"
+        )
+
     @cached_property
     def compacts_regularly(self) -> bool:
         """Whether the history is about as short as regular compaction keeps it.
@@ -258,10 +265,7 @@ class Facts(RaftFacts):
         The history may span `_INTERVALS_KEPT` times the mean number of revisions
         between two compactions.
         """
-        counts = self.counts
-        done = self.total(
-            "etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds_count"
-        )
+        counts, done = self.counts, self.compaction_count
         kept = counts.current_revision - counts.compact_revision
         compacted = self.key_change_count - kept
         return done > 1 and kept <= _INTERVALS_KEPT * compacted / done

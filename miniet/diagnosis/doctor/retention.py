@@ -275,9 +275,9 @@ def _filling(case: Case, quota_bytes: int) -> str:
 
 def _is_full(case: Case) -> bool:
     """Return whether the backend is close enough to its quota to reject a put."""
-    facts = case.facts
-    needed_bytes = facts.counts.backend_size_bytes + facts.request_bytes_max
-    return 0 < _quota_bytes(case) <= needed_bytes
+    quota = _quota_bytes(case)
+    margin = min(case.facts.request_bytes_max, (1 - QUOTA_SHARE) * quota)
+    return 0 < quota <= case.facts.counts.backend_size_bytes + margin
 
 
 def _history_bytes_per_s(case: Case) -> float:
@@ -291,9 +291,11 @@ def _history_bytes_per_s(case: Case) -> float:
     each = pair_bytes(facts.mean_put_bytes)
     # The rewritten values may be far larger than the mean, as the stored history shows.
     history = max(rewrites * each, facts.history_bytes)
-    if facts.has_key_sizes and rewrites and not facts.is_restarted:
-        # They may also be far smaller, such as status updates after an import. Without
-        # a restart, all bytes that were put and are not live have become history.
+    # They may also be far smaller, such as status updates after an import. Without a
+    # compaction, they are all still stored. Without a restart, they are all the bytes
+    # that were put and are no longer live.
+    is_known = not (facts.compaction_count and facts.is_restarted)
+    if facts.has_key_sizes and rewrites and is_known:
         replaced = max(0, facts.put_bytes - facts.read_live_bytes)
         history = max(
             rewrites * facts.history_bytes / max(1, old),

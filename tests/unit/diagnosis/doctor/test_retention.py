@@ -217,7 +217,7 @@ def test_write_rate_includes_the_idle_time_since_the_last_collection(
 def imported(rewrite_bytes, **values):
     """Return a member that got 100 keys of 1 MiB, and then 1,000 rewrites."""
     written = 1000 * rewrite_bytes
-    history = written // 10 if "compacted" in values else written
+    history = written // 10 if "dropped" in values else written
     evidence = scraped(
         **{"keys": 105, "puts": 1105, "put_bytes": 100 * MIB + written, **values},
         db=101 + 1.1 * history / MIB,
@@ -228,7 +228,11 @@ def imported(rewrite_bytes, **values):
     return configured(replace(evidence, keys=keys), {"auto-compaction-retention": "1"})
 
 
-@pytest.mark.parametrize("values", [{}, {"compacted": 1006, "dropped": 900}])
+@pytest.mark.parametrize(
+    "values",
+    [{}, {"compacted": 1006, "dropped": 900}, {"revision": 1200, "compacted": 94}],
+    ids=["new", "compacted", "restarted"],
+)
 @pytest.mark.parametrize(("rewrite_bytes", "fills"), [(20, False), (30_000, True)])
 def test_import_of_large_values_does_not_count_as_history(rewrite_bytes, fills, values):
     found = re.search(r"within (\d+) min", page(imported(rewrite_bytes, **values)))
@@ -241,6 +245,7 @@ def test_rewrites_of_keys_from_before_a_restart_count_although_compacted():
     evidence = scraped(
         **{"db": 42, "keys": 400, "puts": 980, "revision": 1381, "compacted": 781},
         put_bytes=38 * MIB,
+        compactions=1,
         uptime_s=10,
         series={"etcd_server_quota_backend_bytes": 256 * MIB},
     )
@@ -254,6 +259,8 @@ def test_time_under_nospace_does_not_lower_the_write_rate_unnoticed():
     assert "(measured over 31 s)" in report
     assert "The real rate can be higher" in report
     assert "The real rate" not in page(filled(1024, 31, share=0.3))
+    large_requests = {"max-request-bytes": str(32 * MIB)}
+    assert "The real rate" not in page(filled(64, 31, share=0.6, flags=large_requests))
 
 
 def test_note_on_the_quota_names_a_retention_that_fits():
