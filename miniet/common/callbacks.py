@@ -81,10 +81,12 @@ def _is_block(value: object) -> bool:
 
 def _is_foreign_expression(result: object, function: object) -> bool:
     """Return whether `result` is a generator expression from outside `function`."""
-    if not isinstance(result, GeneratorType) or result.gi_code.co_name != "<genexpr>":
+    if not (isinstance(result, GeneratorType) and callable(function)):
         return False
-    code = _code(inspect.unwrap(function) if callable(function) else None)
-    return code is not None and result.gi_code not in code.co_consts
+    if result.gi_code.co_name != "<genexpr>":
+        return False
+    codes = map(_code, (function, inspect.unwrap(function)))
+    return all(code and result.gi_code not in code.co_consts for code in codes)
 
 
 def _flags(function: object) -> int:

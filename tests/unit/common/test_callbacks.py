@@ -68,6 +68,9 @@ REJECTED_AFTER_A_CALL = {
     "generator": lambda position: generator(position),
     "generator expression": lambda position: (each for each in range(position)),
     "decorated generator expression": wraps(query)(lambda position: query(position)),
+    "decorator's generator expression": wraps(plain)(
+        lambda n: (plain(n) for _ in "ab")
+    ),
     "async generator": lambda position: async_generator(position),
     "awaitable": lambda position: Awaitable(),
     "@contextmanager": contextmanager(generator),
