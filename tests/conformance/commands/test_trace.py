@@ -52,11 +52,6 @@ if action == "close":
     while b"watcher_total 2" not in urlopen(f"{url}/metrics").read():
         time.sleep(0.01)
 client.put("last")
-if action == "cancel":
-    watches[0].cancel()
-    while b"watcher_total 2" not in urlopen(f"{url}/metrics").read():
-        time.sleep(0.01)
-    time.sleep(0.3)  # otherwise the cancel is part of the exit
 os._exit(0)
 """
 
@@ -94,7 +89,7 @@ def test_trace_passes_on_stdin_and_the_exit_status_and_reports_even_on_failure()
 
 @pytest.mark.parametrize(
     ("action", "marks"),
-    [("exit", []), ("close", ["watcher closes"]), ("cancel", ["watcher closes"])],
+    [("exit", []), ("close", ["watcher closes"])],
 )
 def test_trace_marks_only_the_watchers_that_close_before_the_command_exits(
     action, marks

@@ -507,10 +507,12 @@ def test_last_watcher_to_close_keeps_its_mark_if_the_program_runs_on(idle_s, is_
     assert "closed" in names
 
 
-@pytest.mark.parametrize(("connected_s", "is_marked"), [(0.001, False), (0.1, True)])
-def test_streams_that_end_right_before_their_connection_are_part_of_the_exit(
-    connected_s, is_marked
-):
+def close_marks_after_cancels(pauses_s, *, open_count):
+    """Return the counts of the close marks that `miniet trace` would print.
+
+    A client cancels one watcher before each pause, and then disconnects with
+    `open_count` more.
+    """
     now_s = 0
     with (
         trace_clock(lambda: now_s),
@@ -519,36 +521,30 @@ def test_streams_that_end_right_before_their_connection_are_part_of_the_exit(
         etcd.trace_memory() as trace,
     ):
         with EtcdClient(etcd.endpoint) as client:
-            watches = [client.watch("key") for _ in range(3)]
-            watches[0].cancel()
-            wait_until(lambda: etcd.statistics().watch.open_count == 2, "the cancel")
-            trace.mark("cancelled")
-            now_s += connected_s
-            trace.mark("still connected")
+            watches = [client.watch("key") for _ in range(len(pauses_s) + open_count)]
+            for pause_s in pauses_s:
+                watches.pop().cancel()
+                wait_until(
+                    lambda: etcd.statistics().watch.open_count == len(watches),
+                    "the cancel",
+                )
+                trace.mark("cancelled")
+                now_s += pause_s
+                trace.mark("still connected")
         wait_until(lambda: not etcd.statistics().watch.open_count, "the close")
-    names = [mark.name for mark in result_of(trace).without_exit_marks().marks]
-    assert ("watcher closes" in names) == is_marked
+    marks = result_of(trace).without_exit_marks().marks
+    return [mark.count for mark in marks if mark.name == "watcher closes"]
+
+
+@pytest.mark.parametrize(("connected_s", "counts"), [(0.001, []), (0.1, [1])])
+def test_streams_that_end_right_before_their_connection_are_part_of_the_exit(
+    connected_s, counts
+):
+    assert close_marks_after_cancels([connected_s], open_count=2) == counts
 
 
 def test_watchers_that_are_cancelled_one_by_one_keep_their_mark():
-    now_s = 0
-    with (
-        trace_clock(lambda: now_s),
-        patch("miniet.trace.counters.monotonic", lambda: now_s),
-        miniet.Server() as etcd,
-        etcd.trace_memory() as trace,
-        EtcdClient(etcd.endpoint) as client,
-    ):
-        watches = [client.watch("key") for _ in range(40)]
-        while watches:
-            now_s += 0.02
-            watches.pop().cancel()
-            wait_until(
-                lambda: etcd.statistics().watch.open_count == len(watches), "the cancel"
-            )
-            trace.mark("cancelled")
-    marks = result_of(trace).without_exit_marks().marks
-    assert [mark.count for mark in marks if mark.name == "watcher closes"] == [40]
+    assert close_marks_after_cancels([0.02] * 40, open_count=0) == [40]
 
 
 @pytest.mark.parametrize(("count", "is_reported"), [(40, False), (1000, True)])
