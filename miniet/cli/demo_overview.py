@@ -63,13 +63,13 @@ def run(scale: float | None, html_path: Path | None) -> None:
 def release_note(capture: Capture) -> str:
     """Name the emulated release, and say what miniet's default release would keep."""
     kept = (
-        "these values too"
+        f"also keeps all {number(capture.counts.put_total)}"
         if capture.counts.raft_entry_count <= CATCHUP_ENTRIES
-        else f"about {number(CATCHUP_ENTRIES)} values"
+        else f"keeps only about {number(CATCHUP_ENTRIES)}"
     )
     return (
         f"The demo emulates etcd {release_of(capture.profile).name}; "
-        f"the raft log of {DEFAULT_RELEASE} keeps {kept}."
+        f"etcd {DEFAULT_RELEASE} {kept} values in memory."
     )
 
 
