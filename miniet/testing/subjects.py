@@ -1,4 +1,4 @@
-"""Checks which histories `check_history` can play on its `server` argument.
+"""Rejects a `server` argument of `check_history` that cannot run the given history.
 
 - A `Server` or a cluster's `Member` can play any history.
 - An `AsyncServer` can too, but the check must not run on its event loop's thread.

@@ -121,7 +121,11 @@ class Counters:
         return is_due or self._is_deleting or self._is_scanning
 
     def _follow_closes(self, *, has_request: bool) -> None:
-        """Count a watcher's close as early once it cannot be part of an exit."""
+        """Separate the watchers that a client cancels from those that end at its exit.
+
+        A cancel is deliberate (*early*) if a request or a pause follows it while the
+        client is still connected, or if the series of cancels outlasts any exit.
+        """
         if has_request:
             self._connection_count = self._clients.count
         count = self._engine.watch.places.closed_total

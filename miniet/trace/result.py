@@ -77,7 +77,7 @@ class Result:
     def without_exit_marks(self) -> "Result":
         """Remove the marks of watchers that closed because the traced program exited.
 
-        Their connections closed after the last request, just before the trace ended.
+        Those watchers closed after the last request, just before the trace ended.
         This changes the samples in place.
         """
         count, later_s = self.late_close_count, self.samples.all[-1].time_s

@@ -139,7 +139,8 @@ def regular_compaction(
     # Set the mode too: in revision mode, etcd reads 1h as 3.6e12 revisions.
     flags = {"auto-compaction-mode": "periodic", "auto-compaction-retention": advised}
     if has_filled and fitting.fits:
-        # The mean write rate is unknown for files, and too low after a long idle time.
+        # The advised retention may still be too long: data files show no write rate,
+        # and idle time lowers the mean. So tell the user what to check.
         why += (
             " History then spans up to twice the retention, which must fit the quota."
         )

@@ -39,7 +39,8 @@ _SETTING = re.compile(r"compaction.?retention\W+(\d[\w.]*)", re.IGNORECASE)
 _AT_MEAN_RATE = "If writes continue at their mean rate since startup"
 _AFTER_NOSPACE = " The real rate can be higher, because NOSPACE stops writes."
 _FORECAST = re.compile(rf"{_AT_MEAN_RATE}.* the quota of (\S+ \w+).* keeps (.*), so ")
-"""Matches a `growth_note` on the quota; the groups are the quota and the period."""
+"""Matches the note that history may fill the quota. It captures the quota's size, and
+how long etcd keeps history."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,15 +84,16 @@ def warns_of_quota(finding: Finding) -> bool:
 
 
 def is_growth_note(note: str) -> bool:
-    """Return whether a note of a diagnosis comes from `growth_note`."""
+    """Return whether a note forecasts the growth of the history."""
     return note.startswith(_AT_MEAN_RATE)
 
 
 def best_forecast(note: str, cluster_notes: Sequence[str]) -> str:
     """Replace a note that history may fill the quota with the cluster's best such note.
 
-    Members apply the same writes. With equal settings, their forecasts differ only in
-    how well they know the rate. Any other note is returned unchanged.
+    All members apply the same writes, so one note is enough for those with the same
+    quota and retention. The best note is one that states how soon the quota fills. Any
+    other kind of note is returned unchanged.
     """
 
     def settings(text: str) -> tuple[str, ...]:
@@ -160,7 +162,11 @@ def fitting_retention(case: Case, quota_bytes: int) -> Retention:
 
 
 def outgrows_revision_mode(case: Case, quota_bytes: int) -> bool:
-    """Return whether history overflows between two compactions in revision mode."""
+    """Return whether five minutes of writes take too much of the quota.
+
+    With --auto-compaction-mode=revision, etcd compacts only every five minutes. So no
+    number of retained revisions is then safe.
+    """
     history = _history_bytes_per_s(case) * _REVISION_MODE_INTERVAL_S
     return _knows_rate(case, quota_bytes) and history > _room_bytes(case, quota_bytes)
 
@@ -177,8 +183,9 @@ def _knows_rate(case: Case, quota_bytes: int) -> bool:
     facts, counts = case.facts, case.facts.counts
     if quota_bytes <= 0 or not _history_bytes_per_s(case):
         return False
-    # After a restart, the history may be older, and the puts may have created new keys.
-    # They were mostly rewrites only if they far exceed the live keys.
+    # Only puts that overwrite a key add history. After a restart, we cannot count them:
+    # we do not know which keys and old revisions existed before. But if the puts are at
+    # least twice the live keys, in number or in size, half of them must be overwrites.
     exceeds_live = counts.put_total >= 2 * counts.key_count or (
         facts.has_key_sizes and facts.put_bytes >= 2 * facts.live_data_bytes
     )
@@ -274,7 +281,7 @@ def _filling(case: Case, quota_bytes: int) -> str:
 
 
 def _is_full(case: Case) -> bool:
-    """Return whether the backend is close enough to its quota to reject a put."""
+    """Return whether the backend is so full that etcd may reject puts with NOSPACE."""
     quota = _quota_bytes(case)
     margin = min(case.facts.request_bytes_max, (1 - QUOTA_SHARE) * quota)
     return 0 < quota <= case.facts.counts.backend_size_bytes + margin
@@ -291,9 +298,9 @@ def _history_bytes_per_s(case: Case) -> float:
     each = pair_bytes(facts.mean_put_bytes)
     # The rewritten values may be far larger than the mean, as the stored history shows.
     history = max(rewrites * each, facts.history_bytes)
-    # They may also be far smaller, such as status updates after an import. Without a
-    # compaction, they are all still stored. Without a restart, they are all the bytes
-    # that were put and are no longer live.
+    # The rewritten values may also be far smaller, such as status updates after an
+    # import. Their size is known in two cases. Without a compaction, the backend still
+    # has them. Without a restart, it is the bytes that were put, minus the live bytes.
     is_known = not (facts.compaction_count and facts.is_restarted)
     if facts.has_key_sizes and rewrites and is_known:
         replaced = max(0, facts.put_bytes - facts.read_live_bytes)
@@ -307,8 +314,8 @@ def _history_bytes_per_s(case: Case) -> float:
 def _measured_s(case: Case) -> float:
     """Return the time from startup to the scrape, over which the writes are counted.
 
-    `uptime_s` ends at Go's last collection, so it omits the idle time since then. For
-    a full backend, that is closer to the time in which puts could succeed.
+    `uptime_s` ends at Go's last garbage collection, so add the idle time since then.
+    Do not add it if the backend is full, because etcd was rejecting puts meanwhile.
     """
     facts = case.facts
     if _is_full(case):

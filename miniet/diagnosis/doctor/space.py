@@ -260,7 +260,7 @@ class Space:
         return max(quota, *(each.quota_bytes for each in self.backends.values()))
 
     def _outgrows(self, quota_bytes: int) -> bool:
-        """Return whether the evidence says that no retention fits this quota."""
+        """Return whether the finding warns of NOSPACE even with the larger quota."""
         retention = self._retention()
         is_stated = retention is not None and bool(retention.reason)
         return is_stated and not fitting_retention(self.case, quota_bytes).fits

@@ -51,7 +51,7 @@ class Mirror:
     long_key_bytes: the total length of the distinct long keys that were put.
 
     Args:
-        second: its client, or the error that kept it from starting.
+        second: the second etcd's client, or the error that kept it from starting.
         quota_bytes: the backend quota of the first etcd. The second must have none.
     """
 

@@ -57,8 +57,9 @@ def _ranges(facts: Facts) -> Activity:
 def _keys_only_bytes(facts: Facts, group: RequestGroup) -> int:
     """Return the value bytes that one unpaginated keys-only read of `group` loaded.
 
-    The result is 0 for other reads, for reads from before the last startup, and if the
-    read was too fast to have loaded the values at their present size.
+    Return 0 if the read has a limit, is not keys-only, or preceded the last startup.
+    Also return 0 if it ended too quickly to have loaded the present values, which
+    means that they were smaller then.
     """
     is_older = (group.last_s or inf) < facts.total(STARTED)
     # A read with a limit is already paginated, and may be a page of `miniet keys`.
