@@ -85,8 +85,8 @@ def _is_foreign_expression(result: object, function: object) -> bool:
         return False
     if result.gi_code.co_name != "<genexpr>":
         return False
-    codes = map(_code, (function, inspect.unwrap(function)))
-    return all(code and result.gi_code not in code.co_consts for code in codes)
+    codes = filter(None, map(_code, (function, inspect.unwrap(function))))
+    return all(result.gi_code not in code.co_consts for code in codes)
 
 
 def _flags(function: object) -> int:

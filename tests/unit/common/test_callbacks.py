@@ -3,7 +3,7 @@
 import asyncio
 from concurrent.futures import Future
 from contextlib import ContextDecorator, asynccontextmanager, contextmanager
-from functools import partial, wraps
+from functools import cache, partial, wraps
 from unittest.mock import AsyncMock, MagicMock, Mock, create_autospec
 
 import pytest
@@ -83,6 +83,7 @@ ACCEPTED = {
     "class": Timer,
     "returns a future": lambda position: Future(),
     "returns the results of a query": lambda position: query(position),
+    "cached function that returns them": cache(lambda position: query(position)),
     "returns an iterator": lambda position: iter([]),
     "Mock": Mock(spec=plain),
     "MagicMock": MagicMock(spec=plain),
