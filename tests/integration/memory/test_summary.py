@@ -457,8 +457,13 @@ def test_raft_log_never_holds_more_entries_than_the_summary_states():
         lengths = []
         for _ in range(60):
             etcd.client().put("key")
+            # A put is acknowledged before the truncation that it triggers.
+            wait_until(
+                lambda: etcd.capture().counts.raft_entry_count <= 30, "truncation"
+            )
             lengths.append(etcd.capture().counts.raft_entry_count)
-    assert f"up to {max(lengths)} entries" in Causes(result_of(trace)).raft_log()
+    assert max(lengths) == 30
+    assert "up to 30 entries" in Causes(result_of(trace)).raft_log()
 
 
 @pytest.mark.parametrize(
