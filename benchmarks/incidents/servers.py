@@ -12,6 +12,7 @@ from itertools import cycle
 from pathlib import Path
 
 from benchmarks.workloads.http2 import TIMEOUT_S
+from miniet.memory.process import read_process
 from tests.support.binaries import find_binary
 from tests.support.cgroup import Cgroup
 from tests.support.served import eventually
@@ -131,20 +132,18 @@ class Member:
 
     def status_bytes(self, field: str) -> int:
         """Return a size from /proc/PID/status, such as `VmRSS`."""
-        return self._proc_bytes("status", rf"{field}:\s+(\d+)")
+        text = Path(f"/proc/{self.process.pid}/status").read_text()
+        return 1024 * sum(map(int, re.findall(rf"{field}:\s+(\d+)", text)))
 
     def mapped_bytes(self) -> int:
         """Return the resident size of the backend file."""
-        return self._proc_bytes("smaps", r"(?s)/snap/db\n.*?Rss:\s+(\d+)")
+        path = self.data_dir / "member/snap/db"
+        return read_process(self.process.pid, path).mapped_bytes or 0
 
     def snapshot_index(self) -> int:
         """Return the raft index of the latest snapshot on disk, or 0."""
         files = self.data_dir.glob("member/snap/*.snap")
         return max((int(file.stem[-16:], 16) for file in files), default=0)
-
-    def _proc_bytes(self, file: str, pattern: str) -> int:
-        text = Path(f"/proc/{self.process.pid}/{file}").read_text()
-        return 1024 * sum(map(int, re.findall(pattern, text)))
 
 
 def find_etcd(release: str) -> str:

@@ -9,8 +9,11 @@ Source: Linux v6.1 Documentation/filesystems/proc.rst, net/ipv4/tcp_ipv4.c.
 import os
 import re
 import subprocess
-from collections.abc import Callable, Collection
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable
+from contextlib import suppress
 from dataclasses import dataclass
+from operator import itemgetter
 from pathlib import Path
 
 from miniet.common.system import peak_resident_bytes
@@ -22,6 +25,9 @@ _FIGURE = re.compile(
     r"^(VmHWM|VmRSS|RssAnon|Rss|Pss|Anonymous|LazyFree):\s+(\d+) kB$",
     re.MULTILINE,
 )
+# Matches a record of `smaps`: a line that begins with the mapping's address range and
+# ends with its path, and then one field per line.
+_MAPPING = re.compile(r"^([\da-f]+)-([\da-f]+) [^/\n]*(.*)(?:\n[A-Z].*)*", re.MULTILINE)
 # Matches an established socket (state 01) in /proc/net/tcp. The groups are its local
 # address, its local port, and its remote address with the port.
 _ESTABLISHED = re.compile(r": (\w+):(\w+) (\S+) 01 ")
@@ -88,7 +94,7 @@ def read_mapped_bytes(path: str | os.PathLike[str]) -> int | None:
 
 def parse_process(read: Callable[[str], str], mapped_path: str | None) -> ProcessMemory:
     """Like `read_process`, given a function that reads a file of `/proc/PID`."""
-    status = _sums(read("status"))
+    status = _sizes(read("status"))
     try:
         return _read_maps(read, mapped_path, status.get("VmHWM"))
     except (PermissionError, FileNotFoundError):
@@ -143,17 +149,16 @@ def connection_count(ports: Collection[int], pid: int | None = None) -> int | No
 def _read_maps(
     read: Callable[[str], str], mapped_path: str | None, peak: int | None
 ) -> ProcessMemory:
-    """Sum the process's mappings, because the counters in `status` lag behind.
-
-    `smaps_rollup` has the format of `smaps`, with all mappings summed into one.
-    """
+    """Sum the process's mappings, because the counters in `status` lag behind."""
     mapped = None
     if mapped_path is None:
-        text = read("smaps_rollup")
+        sums = _sizes(read("smaps_rollup"))
     else:
-        text = read("smaps")
-        mapped = _resident_bytes_of(text, mapped_path)
-    sums = _sums(text)
+        smaps, sums = read("smaps"), {}
+        mapped = _resident_bytes_of(smaps, mapped_path)
+        with suppress(FileNotFoundError):  # before Linux 4.14, and in older host copies
+            sums = _sizes(read("smaps_rollup"))
+        sums = sums or _sum_once(_MAPPING.finditer(smaps))
     resident, anonymous = sums.get("Rss", 0), sums.get("Anonymous", 0)
     return ProcessMemory(
         resident_bytes=resident,
@@ -167,25 +172,34 @@ def _read_maps(
     )
 
 
-def _sums(text: str) -> dict[str, int]:
-    """Sum each field that `_FIGURE` matches, such as `Rss:  1772 kB`, in bytes."""
-    sums: dict[str, int] = {}
-    for name, value in _FIGURE.findall(text):
-        sums[name] = sums.get(name, 0) + int(value) * 1024
+def _sizes(text: str) -> dict[str, int]:
+    """Return each field that `_FIGURE` matches, such as `Rss:  1772 kB`, in bytes."""
+    return {name: int(value) * 1024 for name, value in _FIGURE.findall(text)}
+
+
+def _sum_once(mappings: Iterable[re.Match[str]]) -> Counter[str]:
+    """Sum the fields of records from `smaps`, and count each address only once.
+
+    The kernel writes `smaps` in parts. If a mapping grows or merges between two parts,
+    it is listed again. The later record then replaces the range that the two share.
+    """
+    records = [(int(each[2], 16), int(each[1], 16), each[0]) for each in mappings]
+    records.sort(key=itemgetter(0))  # by their last address
+    sums: Counter[str] = Counter()
+    counted_from = 1 << 64
+    for _, start, text in reversed(records):
+        room = max(0, counted_from - start)
+        sums.update({name: min(size, room) for name, size in _sizes(text).items()})
+        counted_from = min(counted_from, start)
     return sums
 
 
 def _resident_bytes_of(text: str, path: str) -> int | None:
     """Add up `Rss` of all mappings of a file; return None if the file is not mapped."""
-    # A mapping starts with a header line: address range, permissions, offset, device,
-    # inode and path. Its fields follow, one per line.
-    head = rf"^[\da-f]+-[\da-f]+ \S+ \S+ \S+ \d+ +{re.escape(path)}\n"
-    pattern = re.compile(rf"{head}(?:[A-Z].*\n)*?Rss:\s+(\d+) kB$", re.MULTILINE)
     # Try only lines with the path: a search through all lines is much slower.
     lines = re.finditer(re.escape(f" {path}\n"), text)
-    starts = (text.rfind("\n", 0, line.start()) + 1 for line in lines)
-    found = [each[1] for start in starts if (each := pattern.match(text, start))]
-    return sum(map(int, found)) * 1024 if found else None
+    found = (_MAPPING.match(text, text.rfind("\n", 0, n.start()) + 1) for n in lines)
+    return _sum_once(each for each in found if each and each[3] == path).get("Rss")
 
 
 def _read_elsewhere(pid: int | None) -> ProcessMemory:

@@ -6,7 +6,6 @@ loaded on first use.
 
 import os
 from collections.abc import Mapping
-from dataclasses import replace
 from importlib import import_module
 from threading import Lock
 from tracemalloc import is_tracing
@@ -14,7 +13,7 @@ from tracemalloc import is_tracing
 from miniet.common.terminal import get_logger
 from miniet.memory import tracing
 from miniet.memory.components import Component
-from miniet.memory.process import ProcessMemory, read_mapped_bytes, read_process
+from miniet.memory.process import ProcessMemory, read_process
 
 logger = get_logger(__name__)
 
@@ -131,7 +130,6 @@ def read_memory(path: os.PathLike[str] | None) -> ProcessMemory | None:
             skip that.
     """
     try:
-        process = read_process()  # the kernel's totals are much faster to parse
+        return read_process(mapped_path=path)
     except OSError:
         return None
-    return replace(process, mapped_bytes=read_mapped_bytes(path)) if path else process

@@ -186,8 +186,8 @@ def test_evidence_in_the_collectors_archive_matches_evidence_collected_live(
     assert (saved.process.tmpfs_bytes is None) == (live.process.tmpfs_bytes is None)
     # Usage moves, so it is compared with the kernel's text in the same archive.
     host = contents(archive)["host.txt"].decode()
-    mappings_kib = map(int, re.findall(r"(?m)^\|Anonymous:\s+(\d+)", host))
-    assert saved.capture.process.anonymous_bytes == sum(mappings_kib) << 10
+    rollup = re.search(r"(?s)/smaps_rollup\n.*?\|Anonymous:\s+(\d+)", host)
+    assert saved.capture.process.anonymous_bytes == int(rollup[1]) << 10
     assert saved.capture.process.mapped_bytes is not None
     if can_create_cgroups():
         ours, theirs = saved.process.cgroup, live.process.cgroup

@@ -2,6 +2,7 @@
 
 import mmap
 import os
+import random
 import socket
 import subprocess
 import sys
@@ -14,6 +15,7 @@ from miniet.memory import process
 from miniet.memory.process import (
     ProcessMemory,
     connection_count,
+    parse_process,
     read_mapped_bytes,
     read_process,
     reset_peak,
@@ -160,6 +162,56 @@ def test_proc_status_is_used_when_mappings_are_unreadable(
             file_bytes=50 * 1024,
             peak_resident_bytes=300 * 1024,
         )
+
+
+def record(start_mib, end_mib, path="", resident_mib=None):
+    """Return a record of `smaps`. By default, the whole mapping is resident."""
+    kib = (end_mib - start_mib if resident_mib is None else resident_mib) * 1024
+    return (
+        f"{start_mib * MIB:x}-{end_mib * MIB:x} rw-p 00000000 00:00 0    {path}\n"
+        f"Rss:  {kib} kB\nPss:  {kib} kB\nAnonymous:  {0 if path else kib} kB\n"
+        "VmFlags: rd wr\n"
+    )
+
+
+def parsed(**files):
+    def read(name):
+        if name not in files:
+            raise FileNotFoundError(name)
+        return files[name]
+
+    files["status"] = "VmHWM:\t1 kB\n"
+    return parse_process(read, "/db")
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_address_that_smaps_lists_again_is_counted_once(seed):
+    """The kernel resumes at the mapping that now contains the next address."""
+    rng, smaps, sizes, end = random.Random(seed), "", [], 1
+    for path in "", "/db", "/library":
+        first = end
+        for _ in range(rng.randint(1, 30)):
+            start = rng.choice([first, end, rng.randint(first, end)])
+            end += rng.randint(1, 50)
+            smaps += record(start, end, path) * rng.choice([1, 1, 2])
+        sizes.append((end - first) * MIB)
+    found = parsed(smaps=smaps)
+    assert [found.anonymous_bytes, found.mapped_bytes] == sizes[:2]
+    assert found.resident_bytes == found.proportional_bytes == sum(sizes)
+    assert found.peak_resident_bytes == sum(sizes)
+
+
+def test_mapping_that_is_listed_twice_has_the_size_of_its_later_record():
+    smaps = record(1, 9, "/db", resident_mib=5) + record(1, 10, "/db", resident_mib=3)
+    assert parsed(smaps=smaps).mapped_bytes == 3 * MIB
+
+
+@pytest.mark.parametrize(
+    ("rollup", "mib"), [(record(1, 99, "[rollup]", 20), 20), ("", 8)]
+)
+def test_totals_come_from_smaps_rollup_unless_it_is_empty(rollup, mib):
+    found = parsed(smaps=record(1, 9, "/db"), smaps_rollup=rollup)
+    assert (found.resident_bytes, found.mapped_bytes) == (mib * MIB, 8 * MIB)
 
 
 def test_rss_is_read_from_ps_when_proc_is_missing(

@@ -103,7 +103,7 @@ host() {
     uname -n | section fact node
     since_boot "$(cut -d' ' -f1 /proc/uptime)" | section fact time
     since_boot "$(sed 's/.*) //' "$proc/stat" | awk '{ print $20 / 100 }' OFMT=%.2f)" | section fact started
-    copy "$proc/comm" "$proc/status" "$proc/smaps" "$proc/cgroup" "$proc"/net/tcp*
+    copy "$proc/comm" "$proc/status" "$proc/smaps" "$proc/smaps_rollup" "$proc/cgroup" "$proc"/net/tcp*
     grep '/member/snap/db$' "$proc/maps" | section file "$proc/maps"
     { echo etcd; flags | grep -E "^--($FLAGS)=" | safe; } | section words "$proc/cmdline"
     words environ | grep -E "^($VARIABLES)=" | safe | section words "$proc/environ"

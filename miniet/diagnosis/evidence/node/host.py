@@ -87,7 +87,7 @@ def _cgroup_v1(node: HostFiles, path: str, lineage: list[PurePosixPath]) -> Cgro
         oom_kill_count=_numbers(node, lineage[0] / "memory.oom_control").get(
             "oom_kill"
         ),
-        process_count=len(text_of(node, lineage[0] / "cgroup.procs").split()),
+        process_count=_process_count(node, lineage[0]),
         is_limit_shared=bool(limit and limit < (number("limit_in_bytes") or 0)),
         anonymous_bytes=stat.get("total_rss"),
         shmem_bytes=stat.get("total_shmem"),
@@ -112,7 +112,7 @@ def _cgroup_v2(node: HostFiles, path: str, lineage: list[PurePosixPath]) -> Cgro
         usage_bytes=numbers("current")[0],
         peak_bytes=numbers("peak")[0],
         oom_kill_count=_numbers(node, lineage[0] / "memory.events").get("oom_kill"),
-        process_count=len(text_of(node, lineage[0] / "cgroup.procs").split()),
+        process_count=_process_count(node, lineage[0]),
         is_limit_shared=_lowest(*limits) != _lowest(limits[0]),
         high_bytes=_lowest(*numbers("high")),
         anonymous_bytes=stat.get("anon"),
@@ -122,6 +122,11 @@ def _cgroup_v2(node: HostFiles, path: str, lineage: list[PurePosixPath]) -> Cgro
         inactive_file_bytes=stat.get("inactive_file"),
         kernel_bytes=stat.get("kernel", kernel) + stat.get("sock", 0) if stat else None,
     )
+
+
+def _process_count(node: HostFiles, cgroup: PurePosixPath) -> int:
+    """Count a cgroup's processes. The kernel may list a process twice."""
+    return len(set(text_of(node, cgroup / "cgroup.procs").split()))
 
 
 def _lowest(*limits: int | None) -> int | None:

@@ -1,7 +1,7 @@
 """Parses the TCP sockets in the network namespace of a process."""
 
 import struct
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 from dataclasses import dataclass
 from ipaddress import IPv6Address, ip_address
 
@@ -24,14 +24,18 @@ class TcpSocket:
 
 def tcp_sockets(
     node: HostFiles, pid: int, state: str, ports: Collection[int]
-) -> Iterator[TcpSocket]:
-    """Yield the sockets that are in `state` and have one of `ports` as local port."""
+) -> list[TcpSocket]:
+    """Return the sockets that are in `state` and have one of `ports` as local port."""
+    # The kernel may list a socket twice if other sockets open or close during the read.
+    found: dict[tuple[str, str, str], TcpSocket] = {}
     for table in ("tcp", "tcp6"):
         for line in text_of(node, PROC / str(pid) / "net" / table).splitlines()[1:]:
             _, local, remote, own_state, queues, _, _, _, _, inode, *_ = line.split()
             if own_state == state and int(local.partition(":")[2], 16) in ports:
                 queued = int(queues.partition(":")[0], 16)
-                yield TcpSocket(_host(local), _host(remote), queued, inode)
+                socket = TcpSocket(_host(local), _host(remote), queued, inode)
+                found[local, remote, inode] = socket
+    return [*found.values()]
 
 
 def _host(text: str) -> str:

@@ -2,6 +2,7 @@
 
 import os
 import socket
+from types import SimpleNamespace
 
 import pytest
 
@@ -66,6 +67,23 @@ def test_effective_limit_includes_ancestor_cgroups(tmp_path, files, limit):
     cgroup = cgroup_of(files, tmp_path)
     assert (cgroup.limit_bytes, cgroup.oom_kill_count) == (limit, 2)
     assert read_cgroup(8, tmp_path) is None
+
+
+@pytest.mark.parametrize(("files", "folder"), [(V1, "sys"), (V2, "sys/pods/one/etcd")])
+def test_process_that_a_cgroup_lists_twice_is_counted_once(tmp_path, files, folder):
+    files = files | {f"{folder}/cgroup.procs": "7\n8\n7\n"}
+    assert cgroup_of(files, tmp_path).process_count == 2
+
+
+def test_socket_that_the_kernel_lists_twice_is_counted_once():
+    rows = [
+        f"{n}: 0100007F:094B 0100007F:{port:X} 01 {queued:X}:0 00:0 0 0 0 {port} 1"
+        for n, (port, queued) in enumerate([(5000, 10), (5001, 100), (5000, 20)])
+    ]
+    table = "\n".join(["header", *rows])
+    node = SimpleNamespace(read=lambda path: table if path.name == "tcp" else "")
+    (found,) = read_sockets(7, {2379}, node)
+    assert (found.connection_count, found.send_queue_bytes) == (2, 120)
 
 
 @needs_proc
