@@ -649,6 +649,7 @@ _CHANGES = (
     _Change({4: 29, 5: 11}, {"has_probes": True}),
     _Change({5: 14}, {"catch_up_flag": "experimental-snapshot-catchup-entries"}),
     _Change({4: 34, 5: 16, 6: 0}, {"keeps_deletes_at_compaction": True}),
+    _Change({4: 34, 5: 16}, {"go": "1.22"}),
     _Change(
         {6: 0},
         {

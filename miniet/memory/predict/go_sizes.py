@@ -1,12 +1,13 @@
 """Sizes of Go's allocations, slices, maps and channels.
 
 All sizes are bytes on amd64. Sources: Go's `runtime/sizeclasses.go`, `slice.go`,
-`map.go` and `chan.go`. The size classes were checked on Go 1.12.9, 1.15.3 and 1.19.
+`map.go` and `chan.go`. The size classes were checked on Go 1.12.9, 1.15.3 and 1.19,
+and the allocation header on Go 1.21, 1.22 and 1.26.
 """
 
 import re
 from bisect import bisect_left
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from math import ceil
 
@@ -14,6 +15,7 @@ PAGE_BYTES = 8192
 """Allocations above the largest size class take whole pages of this size."""
 MAP_HEADER_BYTES = 48
 CHANNEL_HEADER_BYTES = 96
+_HEADERLESS_BYTES_MAX = 512
 
 _CLASSES_112 = (
     8, 16, 32, 48, 64, 80, 96, 112, 128, 144, 160, 176, 192, 208, 224, 240, 256, 288,
@@ -35,6 +37,9 @@ class Go:
     growth_offset: int
     """A slice with a capacity of `doubles_below` or more grows by (capacity +
     `growth_offset`) / 4."""
+    header_bytes: int = 0
+    """Size of the header of an allocation that contains pointers, is above 512 bytes
+    and fits a size class (since Go 1.22)."""
     has_swiss_maps: bool = False
     """Whether maps consist of groups of eight entries and a control word (since Go
     1.24)."""
@@ -72,15 +77,9 @@ GO_1_19 = Go(
     growth_offset=768,
     has_memory_limit=True,
 )
-GO_1_24 = Go(
-    version="1.24",
-    size_classes=_CLASSES_116,
-    doubles_below=256,
-    growth_offset=768,
-    has_swiss_maps=True,
-    has_memory_limit=True,
-)
-_GOS = {12: GO_1_12, 16: GO_1_16, 19: GO_1_19, 24: GO_1_24}
+GO_1_22 = replace(GO_1_19, version="1.22", header_bytes=8)
+GO_1_24 = replace(GO_1_22, version="1.24", has_swiss_maps=True)
+_GOS = {12: GO_1_12, 16: GO_1_16, 19: GO_1_19, 22: GO_1_22, 24: GO_1_24}
 """Memory rules, keyed by the first minor release of Go that has them."""
 
 
@@ -109,8 +108,14 @@ def size_class(size: float, go: Go) -> int:
     return go.size_classes[bisect_left(go.size_classes, ceil(size))]
 
 
-def next_capacity(capacity: int, needed: int, item_bytes: int, go: Go) -> int:
-    """Return a slice's new capacity when `append` needs `needed` slots."""
+def next_capacity(
+    capacity: int, needed: int, item_bytes: int, go: Go, has_pointers: bool = False
+) -> int:
+    """Return a slice's new capacity when `append` needs `needed` slots.
+
+    Args:
+        has_pointers: leave room for the header that an array with pointers can have.
+    """
     wanted = capacity
     if needed > 2 * capacity:
         wanted = needed
@@ -118,7 +123,10 @@ def next_capacity(capacity: int, needed: int, item_bytes: int, go: Go) -> int:
         wanted = 2 * capacity
     while wanted < needed:
         wanted += (wanted + go.growth_offset) // 4
-    return size_class(wanted * item_bytes, go) // item_bytes
+    size, header = wanted * item_bytes, 0
+    if has_pointers and _HEADERLESS_BYTES_MAX < size < go.size_classes[-1]:
+        header = go.header_bytes
+    return (size_class(size + header, go) - header) // item_bytes
 
 
 @lru_cache(maxsize=4096)

@@ -9,6 +9,7 @@ from miniet.memory.predict.go_sizes import (
     GO_1_24,
     Go,
     channel_bytes,
+    go_of,
     grown_capacity,
     map_bytes,
     mean_capacity,
@@ -60,6 +61,20 @@ def test_slice_of_log_entries_grows_as_measured(count: int, slots: int) -> None:
 )
 def test_array_of_revisions_grows_as_measured(count: int, go: Go, slots: int) -> None:
     assert grown_capacity(0, count, 16, go) == slots
+
+
+@pytest.mark.parametrize(
+    ("version", "capacities"),
+    [
+        ("1.21.13", [8, 16, 32, 64, 128, 256, 512, 853, 1365, 2048, 2901, 3925]),
+        ("1.22.12", [8, 18, 37, 85, 170, 341, 682, 1194, 1706, 2389, 3242]),
+        ("1.26.8", [8, 18, 37, 85, 170, 341, 682, 1194, 1706, 2389, 3242]),
+    ],
+)
+def test_array_of_generations_grows_as_measured(version, capacities):
+    go = go_of(version)
+    grown = [next_capacity(n, n + 1, 48, go, has_pointers=True) for n in capacities]
+    assert grown[:-1] == capacities[1:]
 
 
 def test_append_beyond_double_capacity_allocates_only_the_needed_size() -> None:
