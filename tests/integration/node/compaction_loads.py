@@ -1,19 +1,13 @@
-"""Generated loads for the estimate of etcd's keyIndex, and a reference for it.
-
-    python -m tests.integration.node.compaction_loads FIRST_SEED COUNT
-
-prints how far the estimates of each seed are from each other and from the reference.
-"""
+"""Generated loads for the estimate of etcd's keyIndex, and a reference for it."""
 
 import random
-import sys
 import tracemalloc
 from dataclasses import dataclass, field
 from itertools import accumulate, cycle, takewhile
 
 import miniet
 from miniet.memory.predict import profile_of
-from miniet.memory.predict.go_sizes import next_capacity
+from miniet.memory.predict.go_sizes import next_capacity, size_class
 
 
 @dataclass
@@ -61,7 +55,7 @@ def drawn_load(seed, write_count=12_000):
     return Load(rng.choice(["3.4.9", "3.6"]), before, later, final_revision)
 
 
-def play(load, member, steps):
+def play(load, steps, member):
     """Write everything, and then compact in `steps` of revisions, which repeat."""
     for txn in load.txns:
         member.txn(success=txn)
@@ -72,13 +66,39 @@ def play(load, member, steps):
         member.txn(success=txn)
 
 
-def play_with_retention(load, member, steps):
-    """Compact between the writes and keep one step of history, like auto-compaction."""
-    (step,) = steps
-    for revision, txn in enumerate(load.txns, 2):
+def play_with_window(seed, write_count, member):
+    """Write hot and cold keys, delete some, and compact behind a retention window."""
+    rng = random.Random(seed)
+    key_count = round(20 * (write_count / 100) ** rng.random())
+    hot_count = rng.choice([key_count, 1 + key_count // 5, 1 + key_count // 50])
+    hot_share = rng.choice([0.5, 0.9])
+    delete_share = rng.choice([0, 0, 0.02, 0.3])
+    new_share = rng.choice([0, 0, 0.1])  # these keys sort between the older ones
+    paddings = rng.choice([[0], [0, 40], [10, 30, 100]])
+    txn_count = write_count // 100
+    window = round(txn_count * rng.choice([0, 0.02, 0.1, 0.25]))
+    interval = max(1, round(txn_count * rng.choice([0.01, 0.05, 0.3])))
+    restart_at = rng.choice([None, None, None, rng.randrange(txn_count)])
+    live = set()
+
+    def drawn_key():
+        if rng.random() < new_share:
+            number = rng.randrange(10**9)
+        else:
+            number = rng.randrange(hot_count if rng.random() < hot_share else key_count)
+        return f"/pods/{number}" + "x" * paddings[number % len(paddings)]
+
+    for number in range(txn_count):
+        txn = {}
+        for key in dict.fromkeys(drawn_key() for _ in range(100)):
+            is_delete = key in live and rng.random() < delete_share
+            txn[key] = None if is_delete else ""
+            live.discard(key) if is_delete else live.add(key)
         member.txn(success=txn)
-        if revision % step == 0 and revision > step:
-            member.compact(revision - step)
+        if number % interval == 0 and number > window:
+            member.compact(number + 2 - window)
+        if number == restart_at:
+            member.restart()
 
 
 def estimate_of(node):
@@ -89,18 +109,18 @@ def estimate_of(node):
         tracemalloc.stop()
 
 
-def estimate(load, steps=(), player=play):
-    with miniet.ToyNode(emulate=load.release) as node:
-        player(load, node, steps)
+def estimate(release, player):
+    with miniet.ToyNode(emulate=release) as node:
+        player(node)
         return estimate_of(node)
 
 
-def reference(load, steps=(), player=play):
+def reference(release, player):
     """Return the estimate without compacted data, plus the exact size of that data."""
-    exact = ExactIndex(load.release)
-    player(load, exact, steps)
-    with miniet.ToyNode(emulate=load.release) as node:
-        player(load, node, steps)
+    exact = ExactIndex(release)
+    player(exact)
+    with miniet.ToyNode(emulate=release) as node:
+        player(node)
         node.restart()
         return estimate_of(node) + exact.leftover_bytes()
 
@@ -121,12 +141,14 @@ class Slice:
         if len(self.items) == self.slot_count:
             self.items, self.start = self.visible(), 0
             length = len(self.items)
-            self.slot_count = next_capacity(length, length + 1, self.item_bytes, go)
+            self.slot_count = next_capacity(
+                length, length + 1, self.item_bytes, go, isinstance(item, Slice)
+            )
         self.items.append(item)
 
-    def size_bytes(self):
-        inner = (each.size_bytes() for each in self.items if isinstance(each, Slice))
-        return self.item_bytes * self.slot_count + sum(inner)
+    def size_bytes(self, go):
+        inner = (each.size_bytes(go) for each in self.items if isinstance(each, Slice))
+        return size_class(self.item_bytes * self.slot_count, go) + sum(inner)
 
     def rebuilt(self, go):
         new = Slice(self.item_bytes)
@@ -164,34 +186,12 @@ class ExactIndex:
             if not oldest.items:
                 del self.keys[key]
 
+    def restart(self):
+        self.keys = {key: each.rebuilt(self.go) for key, each in self.keys.items()}
+
     def leftover_bytes(self):
         """Return the bytes that a restart would free."""
         return sum(
-            each.size_bytes() - each.rebuilt(self.go).size_bytes()
+            each.size_bytes(self.go) - each.rebuilt(self.go).size_bytes(self.go)
             for each in self.keys.values()
         )
-
-
-def report(seed):
-    """Return a seed's ratios as one line."""
-    load = drawn_load(seed)
-    in_one_step = estimate(load)
-
-    def ratios(pairs):
-        return " ".join(f"{(size + 1) / (other + 1):.2f}" for size, other in pairs)
-
-    in_steps = ((estimate(load, [step]), in_one_step) for step in (1, 2, 7, 50))
-    retained = [(load, [step], play_with_retention) for step in (3, 20)]
-    return (
-        f"seed {seed}: {in_one_step:9,} B"
-        f"  small steps / one step: {ratios(in_steps)}"
-        f"  one step / reference: {ratios([(in_one_step, reference(load))])}"
-        "  with retention / reference: "
-        + ratios((estimate(*each), reference(*each)) for each in retained)
-    )
-
-
-if __name__ == "__main__":
-    first, count = map(int, sys.argv[1:])
-    for seed in range(first, first + count):
-        print(report(seed), flush=True)  # noqa: T201

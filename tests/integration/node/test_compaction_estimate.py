@@ -2,12 +2,14 @@
 
 import gc
 import tracemalloc
+from functools import partial
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import miniet
+from miniet.client import ClientError
 from tests.integration.node import compaction_loads as loads
 from tests.support.binaries import find_binary
 
@@ -19,17 +21,28 @@ ETCD = find_binary("etcd", "3.6")
 @given(st.integers(0, 10**6), st.lists(st.integers(1, 20), min_size=1, max_size=4))
 def test_estimate_does_not_depend_on_the_steps_of_the_compactions(seed, steps):
     load = loads.drawn_load(seed, write_count=2000)
-    in_one_step = loads.estimate(load)
-    assert loads.estimate(load, steps) == pytest.approx(in_one_step, rel=0.1)
+    in_steps, in_one_step = (
+        loads.estimate(load.release, partial(loads.play, load, each))
+        for each in (steps, ())
+    )
+    assert in_steps == in_one_step
 
 
 @pytest.mark.extended
 @pytest.mark.parametrize("seed", range(8))
-def test_estimate_is_close_to_an_exact_model_of_etcds_slices(seed):
+def test_estimate_equals_a_model_of_etcds_slices(seed):
     load = loads.drawn_load(seed)
-    assert loads.estimate(load, [1]) == pytest.approx(loads.reference(load), rel=0.1)
-    retained = load, [20], loads.play_with_retention
-    assert loads.estimate(*retained) == pytest.approx(loads.reference(*retained), 0.2)
+    run = load.release, partial(loads.play, load, [1])
+    assert loads.estimate(*run) == loads.reference(*run)
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_estimate_equals_the_model_under_a_retention_window(seed):
+    run = (
+        ["3.4.9", "3.5.14", "3.6"][seed % 3],
+        partial(loads.play_with_window, seed, 6000),
+    )
+    assert loads.estimate(*run) == loads.reference(*run)
 
 
 def write_rounds(member, key_count, round_count, value=""):
@@ -61,7 +74,7 @@ def test_compactions_between_writes_keep_the_estimate_while_the_arrays_have_room
     is_cut_before,
 ):
     with miniet.ToyNode() as node:
-        write_rounds(node, 500, 3)  # more keys than the estimate tracks
+        write_rounds(node, 500, 3)
         if is_cut_before:
             node.compact(node.revision())
         write_rounds(node, 500, 32)
@@ -70,7 +83,7 @@ def test_compactions_between_writes_keep_the_estimate_while_the_arrays_have_room
         for _ in range(15):
             write_rounds(node, 500, 1)
             node.compact(node.revision())
-        assert loads.estimate_of(node) == pytest.approx(before, rel=0.02)
+        assert loads.estimate_of(node) == before
 
 
 def test_estimate_falls_with_the_share_of_the_keys_that_is_deleted():
@@ -81,7 +94,7 @@ def test_estimate_falls_with_the_share_of_the_keys_that_is_deleted():
         for first in range(0, 1000, 200):
             node.txn(success={f"{first + n:04}": None for n in range(0, 200, 2)})
         node.compact(node.put("last"))
-        assert loads.estimate_of(node) == pytest.approx(before / 2, rel=0.15)
+        assert loads.estimate_of(node) == pytest.approx(before / 2, rel=0.01)
 
 
 def test_arrays_that_a_restart_rebuilt_are_replaced_when_they_are_full():
@@ -93,6 +106,24 @@ def test_arrays_that_a_restart_rebuilt_are_replaced_when_they_are_full():
         assert loads.estimate_of(node) > 10 * 128 * 16
         write_rounds(node, 10, 1)
         assert loads.estimate_of(node) < 10 * 32 * 16
+
+
+def test_rows_of_more_keys_than_the_first_map_holds_are_all_kept():
+    with miniet.ToyNode() as node:
+        write_rounds(node, 7000, 3)
+        before = loads.estimate_of(node)
+        for revision in node.revision() - 1, node.revision():
+            node.compact(revision)
+            assert loads.estimate_of(node) == before
+
+
+def test_rejected_compaction_leaves_the_estimate_unchanged():
+    with miniet.ToyNode() as node:
+        write_rounds(node, 10, 64)
+        before = loads.estimate_of(node)
+        with pytest.raises(ClientError, match="future revision"):
+            node.compact(1000)
+        assert loads.estimate_of(node) == before
 
 
 def test_estimate_allocates_nothing_in_small_compactions_or_a_restart():
@@ -126,3 +157,5 @@ def test_estimate_after_several_compactions_is_close_to_etcds_heap(last_value):
     result = miniet.compare_memory(experiment, ETCD, snapshot_catchup_entries=10)
     (stage,) = result.stages
     assert 0.6 < stage.node.estimate_bytes / stage.etcd.heap_bytes < 1.4
+    in_etcd = stage.etcd.sizes["keyIndex"]
+    assert stage.node.sizes.etcd["keyIndex"] == pytest.approx(in_etcd, rel=0.3)

@@ -146,8 +146,15 @@ def test_ctrl_c_at_any_line_of_a_commit_keeps_every_write_or_ends_the_node(name)
 
 @pytest.mark.traced
 @pytest.mark.extended
-@pytest.mark.parametrize("call", [lambda node: node.compact(5), miniet.ToyNode.restart])
-def test_memory_works_after_ctrl_c_at_any_line_that_changes_the_key_index(call):
+@pytest.mark.parametrize(
+    ("call", "module"),
+    [
+        (lambda node: node.compact(5), "miniet.mvcc.tree_index"),
+        (lambda node: node.compact(5), "miniet.node.key_arrays"),
+        (miniet.ToyNode.restart, "miniet.mvcc.tree_index"),
+    ],
+)
+def test_memory_works_after_ctrl_c_at_any_line_that_changes_the_key_index(call, module):
     for line_count in count():
         with miniet.ToyNode() as node:
             for _ in range(2):
@@ -155,7 +162,7 @@ def test_memory_works_after_ctrl_c_at_any_line_that_changes_the_key_index(call):
             node.delete("deleted")
             node.compact(3)
             node.put("live")
-            if not is_interrupted(call, node, line_count, "miniet.mvcc.tree_index"):
+            if not is_interrupted(call, node, line_count, module):
                 break
             assert memory(node).etcd["keyIndex"] >= 0
     assert line_count > 10
