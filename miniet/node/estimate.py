@@ -6,10 +6,12 @@ from dataclasses import replace
 from miniet.memory.counts import Counts
 from miniet.memory.predict import GoModel, profile_of
 from miniet.memory.predict.calibration import SEND_QUOTA_BYTES
+from miniet.memory.predict.live_heap import entry_data_bytes
 from miniet.memory.structures import EtcdSizes, go_heap_sizes
 from miniet.mvcc import TreeIndex
 from miniet.node.key_arrays import KeyArrays
 from miniet.node.requests import ENTRY_HEADER_BYTES
+from miniet.raft import Entry
 from miniet.releases import Release
 from miniet.watch import WatchStream
 from miniet.watch.event_batch import WatchEvent
@@ -31,23 +33,30 @@ class EtcdEstimate:
         self.key_arrays = KeyArrays(self._profile.go)
 
     def sizes(
-        self, counts: Counts, index: TreeIndex, streams: Iterable[WatchStream]
+        self,
+        counts: Counts,
+        log: Iterable[Entry],
+        index: TreeIndex,
+        streams: Iterable[WatchStream],
     ) -> EtcdSizes:
         """Estimate heap bytes for the raft log, keyIndex, lease heap and watchers."""
         encoded_bytes, passed_on = _encode_ahead(streams)
-        headers = ENTRY_HEADER_BYTES * counts.raft_entry_count
         counts = replace(
             counts,
-            raft_payload_bytes=counts.raft_payload_bytes + headers,
             held_event_count=counts.held_event_count - len(passed_on),
             held_event_bytes=counts.held_event_bytes
             - sum(len(event.encoded) for event in passed_on),
-            # With 0, `GoModel` omits the arrays of generations and revisions. It would
-            # size them for an average key; `key_arrays` adds their size for each key.
+            # `GoModel` would size an average entry, and the arrays of an average key.
+            # With 0 it omits them, and the exact sizes are added below.
+            raft_payload_bytes=0,
             index_generation_count=0,
         )
         components = GoModel(self._profile).step(counts).components
         sizes = go_heap_sizes({name: band.likely for name, band in components.items()})
+        lengths = (len(entry.data) for entry in log)
+        sizes["raft log"] += entry_data_bytes(
+            lengths, self._profile.go, ENTRY_HEADER_BYTES
+        )
         sizes["keyIndex"] += self.key_arrays.size_bytes(index)
         sizes["watchers"] += encoded_bytes
         return EtcdSizes(sizes, self._profile.name)

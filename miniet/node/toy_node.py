@@ -109,6 +109,7 @@ class ToyNode(Calls, limits.PointsToServer):
         self._clock = clock.MovableClock(is_frozen=self._has_frozen_clock)
         self._file = TemporaryBackend(owner=self)
         self._commit_due = WRITES_PER_COMMIT  # a raft index
+        self._had_leases = False  # at the end of the last call
         self._lease_ids = count(1)
         self._guard = limits.CallGuard(self._file)
         self._estimate = EtcdEstimate(release)
@@ -257,24 +258,13 @@ class ToyNode(Calls, limits.PointsToServer):
                 # Old revisions leave the keyIndex and the backend. The raft log keeps
                 # its copies, because a follower may need them.
                 self.store.compact(request.revision)
-                in_etcd = self._estimate.key_arrays  # only for `memory().etcd`
-                in_etcd.add_compaction(self.key_index, request.revision)
-                while self.store.compaction_pending:
-                    self.store.step_compaction()
-                self.backend.commit()
-                # Commit after the next write, too: only then does LMDB reuse the freed
-                # pages.
-                self._commit_due = entry.index + 1
+                self._finish_compaction()  # etcd does this in the background
                 return pb.CompactionResponse()
             case LeaseGrantRequest():  # goes to the lease heap and to the backend
                 new = self.lessor.grant(request.lease_id, request.ttl_s)
                 return pb.LeaseGrantResponse(ID=new.id, TTL=new.ttl_s)
             case LeaseRevokeRequest():  # also deletes the lease's keys
                 self.lessor.revoke(request.lease_id)
-                if not self.lessor and self._file.backend.is_small:
-                    # Commit now. Until then, LMDB cannot reuse the page that held the
-                    # last lease, and the next grant would grow the file.
-                    self._commit_due = entry.index
                 return pb.LeaseRevokeResponse()
         raise ValueError(f"no branch applies a {type(request).__name__}")
 
@@ -302,10 +292,7 @@ class ToyNode(Calls, limits.PointsToServer):
         while expired := self.lessor.take_expired():  # from the top of the heap
             for lease_id in expired:
                 self._handle(pb.LeaseRevokeRequest(ID=lease_id))
-        applied, batch = self.raft_log.last_index(), self.backend.batch_tx
-        if applied >= self._commit_due or batch.put_bytes >= BYTES_PER_COMMIT:
-            self.backend.commit()  # to the mapped file, which tracemalloc cannot see
-            self._commit_due = applied + WRITES_PER_COMMIT
+        self._commit_if_due()  # to the mapped file, which tracemalloc cannot see
         while self.watchers.can_resume_victims or self.watchers.has_unsynced:
             self.watchers.step_victims()  # retry watchers whose stream was full
             self.watchers.step_unsynced()  # read older events from the backend
@@ -386,7 +373,9 @@ class ToyNode(Calls, limits.PointsToServer):
             lease=self.lessor.statistics(),
             watch=self.watchers.statistics(),
         )
-        estimate = self._estimate.sizes(counts, self.key_index, self.watchers.streams())
+        estimate = self._estimate.sizes(
+            counts, self.raft_log, self.key_index, self.watchers.streams()
+        )
         return NodeSizes(measured, estimate, len(_live_nodes) - 1)
 
     def close(self) -> None:
@@ -416,3 +405,25 @@ class ToyNode(Calls, limits.PointsToServer):
         with self._guard:
             yield
             self._tick()
+
+    def _finish_compaction(self) -> None:
+        """Delete the revisions of the compaction that the store has just accepted."""
+        revision = self.store.compact_revision
+        self._estimate.key_arrays.add_compaction(self.key_index, revision)
+        while self.store.compaction_pending:
+            self.store.step_compaction()
+        self.backend.commit()
+        # Commit after the next write, too: only then does LMDB reuse the freed pages.
+        self._commit_due = self.raft_log.last_index() + 1
+
+    def _commit_if_due(self) -> None:
+        """Commit the backend after a batch of writes, or after the last lease ends."""
+        applied, batch = self.raft_log.last_index(), self.backend.batch_tx
+        had_leases, self._had_leases = self._had_leases, bool(self.lessor)
+        if had_leases and not self.lessor and self._file.backend.is_small:
+            # Until a commit, LMDB cannot reuse the page that held the last lease, and
+            # the next grant would grow the file.
+            self._commit_due = applied
+        if applied >= self._commit_due or batch.put_bytes >= BYTES_PER_COMMIT:
+            self.backend.commit()
+            self._commit_due = applied + WRITES_PER_COMMIT

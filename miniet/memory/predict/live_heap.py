@@ -5,11 +5,15 @@ counts, and returns a `Band`. The formulas follow etcd's data structures with th
 of Go; fitted constants are in `calibration.py`.
 """
 
+from collections.abc import Iterable
+from functools import cache
+
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
 from miniet.memory.predict import calibration as fitted
 from miniet.memory.predict.go_sizes import (
     PAGE_BYTES,
+    Go,
     channel_bytes,
     grown_capacity,
     map_bytes,
@@ -91,6 +95,18 @@ def raft_log(counts: Counts, profile: Profile, history: History) -> Band:
             max(data, min(1.15 * payload, payload + PAGE_BYTES * count)) + 1.15 * slots
         ),
     )
+
+
+def entry_data_bytes(lengths: Iterable[int], go: Go, header_bytes: int = 0) -> int:
+    """Return what Go allocates for the data of raft entries, given each one's length.
+
+    Add the result to a prediction for `raft_payload_bytes=0`, which has only the array.
+
+    Args:
+        header_bytes: added to each length; an empty entry has no header.
+    """
+    allocated = cache(lambda length: length and size_class(length + header_bytes, go))
+    return sum(map(allocated, lengths))
 
 
 def key_index(counts: Counts, profile: Profile, history: History) -> Band:

@@ -227,8 +227,7 @@ def _run_on_node(
     with ToyNode(**settings) as node, limits.suggesting(_SUGGESTION):
         while node.raft_log.last_index() < _START_INDEX:
             node.delete("absent")  # adds an entry, but no revision
-        # Keep one entry, as a plain node has. More tiny entries would lower the mean
-        # entry size, on which the estimate for etcd is based.
+        # Keep one entry, so that `len(node.raft_log)` is that of a plain node.
         if node.raft_log.first_index() < _START_INDEX:
             node.raft_log.compact(_START_INDEX - 1)
         if not tracemalloc.is_tracing():

@@ -175,6 +175,20 @@ def test_key_index_estimate_includes_spare_capacity_until_etcd_would_free_it(
     assert node.memory().etcd["keyIndex"] < 20 * KIB
 
 
+@pytest.mark.traced
+@pytest.mark.parametrize(
+    ("value_sizes", "size_classes"),
+    [([32 * KIB], [40 * KIB]), ([3500, 4100, 34_000], [4096, 4864, 40 * KIB])],
+)
+def test_raft_log_estimate_rounds_each_entry_up_to_its_size_class(
+    node, value_sizes, size_classes
+):
+    for size in 30 * value_sizes:
+        node.put("key", bytes(size))
+    slot_bytes = node.memory().etcd["raft log"] - 30 * sum(size_classes)
+    assert 48 * len(node.raft_log) <= slot_bytes <= 2 * 72 * len(node.raft_log)
+
+
 def drawn_writes(seed):
     """Return the number of keys in each of up to 3,000 rounds of writes."""
     rng = random.Random(seed)
