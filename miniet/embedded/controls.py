@@ -386,9 +386,11 @@ class Controls(ABC):
         Heap sizes include other servers and nodes in this process. The call first waits
         for pending writes and commits the backend, unless a `hold` prevents that.
 
-        The estimate for etcd uses only the server's present counts. After several
-        compactions, it can be a tenth of etcd's keyIndex; the node's is closer. A
-        restart without `data_dir` drops the raft log, which etcd would reload.
+        After more than one compaction, the estimate for etcd's keyIndex can be far too
+        low, and the printed result says so. The toy node has the right size.
+
+        A restart without `data_dir` keeps only the raft entries since the last snapshot
+        in memory. etcd can reload many more; see `Server.restart`.
 
         Raises:
             RuntimeError: tracemalloc is off in the server's process, or miniet is

@@ -48,14 +48,21 @@ class Sizes(dict[str, int]):
 
 
 class EtcdSizes(Sizes):
-    """Estimated bytes of etcd's heap."""
+    """Estimated bytes of etcd's heap.
 
-    def __init__(self, sizes: _Items = (), version: str = "") -> None:
+    Args:
+        note: a caveat that is printed below the sizes.
+    """
+
+    _note = ""  # the default for an earlier release's pickle
+
+    def __init__(self, sizes: _Items = (), version: str = "", note: str = "") -> None:
         super().__init__(sizes)
-        self._version = version
+        self._version, self._note = version, note
 
     def __repr__(self) -> str:
-        return "\n".join(f"{name:14}{self.cell(name)}" for name in self)
+        lines = [f"{name:14}{self.cell(name)}" for name in self]
+        return "\n".join([*lines, *self._note.splitlines()])
 
     def cell(self, name: str) -> str:
         """Return the formatted size of a structure, labeled as an estimate."""
@@ -89,7 +96,7 @@ class NodeSizes(Sizes):
                 f"The measured heap includes {nodes} that a variable or a notebook's "
                 "output keeps alive."
             )
-        return "\n".join(lines)
+        return "\n".join([*lines, *self.etcd._note.splitlines()])
 
 
 def heap_sizes(by_file: Iterable[tracemalloc.Statistic]) -> Sizes:

@@ -43,6 +43,7 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
         that are still in the index.
     compacted_revision_count: revisions that were in the index after that compaction, 0
         before the first.
+    compaction_count: compactions that have finished since this index was built.
     """
 
     __slots__ = (
@@ -52,6 +53,7 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
         "_keys",
         "_unsorted",
         "compacted_revision_count",
+        "compaction_count",
         "cut_revision_count",
         "generation_count",
         "keeps_deletes",
@@ -78,6 +80,7 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
         self.key_bytes = 0
         self.cut_revision_count = 0
         self.compacted_revision_count = 0
+        self.compaction_count = 0
         self._cut_so_far = 0  # by the running compaction
 
     def __len__(self) -> int:
@@ -316,6 +319,7 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
         if resume is None:
             self.cut_revision_count = self._cut_so_far
             self.compacted_revision_count = self.revision_count
+            self.compaction_count += 1
         return resume
 
     def _compact_entry(self, entry: KeyIndex, at: int, keep: set[bytes]) -> None:

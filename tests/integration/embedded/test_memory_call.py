@@ -1,6 +1,7 @@
 """`Server.memory` returns the toy node's sizes, and the rest of the server."""
 
 import asyncio
+import pickle
 import tracemalloc
 
 import pytest
@@ -41,6 +42,43 @@ def test_server_reports_the_same_sizes_and_estimates_as_the_node():
         assert sizes[name] == pytest.approx(expected[name], rel=0.2), name
     assert sizes.etcd == pytest.approx(expected.etcd, rel=0.2)
     assert str(sizes).count("estimate for etcd 3.5.") == 4
+
+
+def test_server_rounds_each_raft_entry_up_to_its_size_class():
+    with miniet.Server() as etcd:
+        for _ in range(50):
+            etcd.load({"key": bytes(32 * KIB)})
+        tracemalloc.start()
+        assert etcd.memory().etcd["raft log"] == pytest.approx(50 * 40 * KIB, rel=0.01)
+
+
+@pytest.mark.parametrize("start_over", [miniet.Server.reset, miniet.Server.restart])
+def test_only_a_second_compaction_adds_the_note_on_the_key_index(start_over):
+    def has_note():
+        sizes = etcd.memory()
+        printed = [str(sizes), str(sizes.etcd), str(pickle.loads(pickle.dumps(sizes)))]
+        (found,) = {"far too low" in each and "ToyNode" in each for each in printed}
+        return found
+
+    with miniet.Server() as etcd:
+        tracemalloc.start()
+        for _ in range(2):
+            assert not has_note()
+            etcd.compact(etcd.client().put("key", "value"))
+            assert not has_note()
+            etcd.compact(etcd.client().put("key", "value"))
+            assert has_note()
+            start_over(etcd)
+            tracemalloc.start()
+
+
+def test_restart_without_a_data_dir_keeps_the_entries_since_the_last_snapshot():
+    with miniet.Server() as etcd:
+        for _ in range(20):
+            etcd.load({"key": bytes(100 * KIB)})
+        etcd.restart()
+        tracemalloc.start()
+        assert etcd.memory().etcd["raft log"] > 20 * 100 * KIB
 
 
 def test_memory_commits_the_backend_except_during_a_commit_hold():
