@@ -6,6 +6,7 @@ etcd_calls       offers the node's methods for a real etcd
 mirror           keeps a second etcd in the same state, to measure its heap
 mirrored_calls   the experiment's client, which feeds the mirror
 meters           measures a stage on the node, or on the two etcds
+heap             splits a real etcd's live heap into the structures
 result           the readings of each stage, and their rows
 table            lays out the rows in 80 columns
 summary          chooses the sentences below the table

@@ -4,6 +4,7 @@ from collections.abc import Iterable
 from datetime import timedelta
 from math import inf
 from typing import Any
+from urllib.request import ProxyHandler, build_opener
 
 from google.protobuf.message import Message
 
@@ -11,12 +12,14 @@ from miniet.client import SlowClient
 from miniet.client.calls import LONG_TIMEOUT_S, Event, Response
 from miniet.client.watch import WatchStream
 from miniet.clock import to_seconds
+from miniet.diagnosis.evidence.metrics import Metrics, MetricSample
 from miniet.embedded.cluster.member import Member
 from miniet.embedded.hosting.process import pause
 from miniet.node import ELECTION_TIMEOUT_S, STRUCTURES
 from miniet.pb import rpc_pb2 as pb
 
 _POLL_S = 0.05
+_PAGE_TIMEOUT_S = 300
 _PROBE_ID = 1 << 40  # etcd numbers the experiment's watchers from 0
 _PROBE_DELAYS_S = (0, 0, 0.25)
 """Seconds to wait before each check for pending watch events. The last delay covers
@@ -52,6 +55,16 @@ class EtcdCalls(SlowClient):
             self._ttl_s[response.ID] = response.TTL
             self._expiry_s[response.ID] = self._now_s + response.TTL
         return response
+
+    def read_page(self, path: str) -> str:
+        """Return the text of one of etcd's HTTP pages, such as `/debug/vars`."""
+        opener = build_opener(ProxyHandler({}))
+        with opener.open(self.member.url + path, timeout=_PAGE_TIMEOUT_S) as page:
+            return str(page.read().decode())
+
+    def read_metrics(self) -> MetricSample:
+        """Scrape etcd's metrics."""
+        return Metrics(self.read_page("/metrics")).sample
 
     def advance(self, seconds: float | timedelta) -> None:
         """Sleep for `seconds`, then wait until etcd has revoked the expired leases."""

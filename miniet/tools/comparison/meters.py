@@ -5,26 +5,23 @@ A meter is created for an empty member. `begin` and `end` then surround each sta
 
 import json
 import tracemalloc
-from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from urllib.request import ProxyHandler, build_opener
 
 from google.protobuf.message import Message
 
 from miniet.common.units import KIB, MIB
-from miniet.diagnosis.evidence.profiles.components import Owner, owner_of
-from miniet.diagnosis.evidence.profiles.parser import parse_text, sampling_rate
-from miniet.embedded.cluster.member import Member
 from miniet.embedded.hosting.process import pause
 from miniet.errors import MinietError
+from miniet.memory.predict.go_sizes import Go
 from miniet.memory.process import ProcessMemory, read_process, reset_peak
-from miniet.memory.structures import ON_HEAP, NodeSizes, Sizes, go_heap_sizes
+from miniet.memory.structures import ON_HEAP, NodeSizes, Sizes
 from miniet.node import ToyNode
 from miniet.pb import rpc_pb2 as pb
 from miniet.tools.comparison.etcd_calls import EtcdCalls
 from miniet.tools.comparison.explanations import Activity, Cause
+from miniet.tools.comparison.heap import LiveHeap, read_live_heap
 from miniet.tools.comparison.mirrored_calls import MirroredCalls
 from miniet.tools.comparison.result import (
     GARBAGE,
@@ -35,10 +32,7 @@ from miniet.tools.comparison.result import (
     NodeReading,
 )
 
-SAMPLING_RATE = 16_384
-"""Bytes between two samples of the heap profile. Go's default is 512 KiB."""
 _COMMIT_WAIT_S = 0.3  # etcd commits every 100 ms
-_PAGE_TIMEOUT_S = 300
 _LARGE_VALUE_BYTES = 64 * KIB
 # Roughly what etcd allocates for each key of a range delete, and for each byte that a
 # defragmentation copies.
@@ -94,13 +88,6 @@ class NodeMeter:
         )
 
 
-@dataclass(frozen=True, slots=True)
-class _LiveHeap:
-    total_bytes: int
-    structures: Sizes
-    is_coarse: bool
-
-
 @dataclass(slots=True)
 class _Responses:
     """What a stage's responses show about requests that can leave much garbage."""
@@ -136,10 +123,12 @@ class EtcdMeter:
             first, although that changes its RSS in later stages.
     """
 
-    def __init__(self, calls: MirroredCalls, *, may_collect_first: bool) -> None:
-        self._calls, self._first = calls, calls.member
+    def __init__(
+        self, calls: MirroredCalls, go: Go, *, may_collect_first: bool
+    ) -> None:
+        self._calls, self._first, self._go = calls, calls.member, go
         self._may_collect_first, self.has_collected_first = may_collect_first, False
-        self._empty_heap: _LiveHeap | None = None
+        self._empty_heap: LiveHeap | None = None
         calls.before_restart = self._read_peak  # the restart ends this process
         calls.after_restart = self._after_restart
         calls.on_response = lambda response: self._seen.add(response)
@@ -183,6 +172,7 @@ class EtcdMeter:
         if heap := self._measure_heap():
             empty = self._empty_heap = self._empty_heap or heap
             heap_bytes = max(0, heap.total_bytes - empty.total_bytes)
+        if heap and heap.structures:
             own = {k: max(0, heap.structures[k] - empty.structures[k]) for k in ON_HEAP}
             sizes |= own | {OTHER: max(0, heap.total_bytes - sum(own.values()))}
             if process:
@@ -246,7 +236,7 @@ class EtcdMeter:
             free_bytes=status.dbSize - status.dbSizeInUse,
         )
 
-    def _measure_heap(self) -> _LiveHeap | None:
+    def _measure_heap(self) -> LiveHeap | None:
         self._calls.mirror.check()
         heap = self._calls.mirror.run(self._live_heap)
         if heap is None and self._may_collect_first:
@@ -255,46 +245,15 @@ class EtcdMeter:
                 return self._live_heap(self._calls)
         return heap
 
-    def _live_heap(self, etcd: EtcdCalls) -> _LiveHeap:
-        etcd.revision()  # a read waits for a running commit
-        for _ in range(3):  # the second collection empties gRPC's buffer pools
-            text = _page(etcd.member, "/debug/pprof/heap?gc=1&debug=1")
-        return _split(text, self._calls.mirror.long_key_bytes)
-
-
-def _split(text: str, long_key_bytes: int) -> _LiveHeap:
-    """Attribute a heap profile to the structures."""
-    # Keys and values are decoded by the same function, and differ only in their size.
-    profile, rate = parse_text(text, by_size=True), sampling_rate(text)
-    if profile is None or not rate:
-        raise MinietError("its heap profile is off")
-    by_owner: Counter[Owner] = Counter()
-    for stack in profile.stacks:
-        if stack.in_use_bytes:
-            by_owner[owner_of(stack)] += stack.in_use_bytes
-    # `owner_of` attributes long keys to values, so move their bytes to the keyIndex.
-    # Add an eighth, because Go rounds each allocation up to a size class.
-    key_bytes = min(by_owner[Owner.APPLIED_VALUES], long_key_bytes * 9 // 8)
-    by_owner.update({Owner.APPLIED_VALUES: -key_bytes, Owner.INDEX: key_bytes})
-    sampled: Counter[str] = Counter()
-    for owner, size_bytes in by_owner.items():
-        sampled[owner.component] += size_bytes
-    # The total is exact, so scale the samples to it. That removes most of the sampling
-    # error of the largest structure.
-    total_bytes = profile.memstats["HeapAlloc"]
-    scale = min(1, total_bytes / max(1, sampled.total()))
-    structures = {k: int(scale * size) for k, size in go_heap_sizes(sampled).items()}
-    return _LiveHeap(total_bytes, Sizes(structures), rate > SAMPLING_RATE)
+    def _live_heap(self, etcd: EtcdCalls) -> LiveHeap:
+        mirror = self._calls.mirror
+        return read_live_heap(
+            etcd, mirror.key_lengths, has_all_keys=not mirror.failure, go=self._go
+        )
 
 
 def _allocated_bytes(etcd: EtcdCalls) -> int:
-    return int(json.loads(_page(etcd.member, "/debug/vars"))["memstats"]["TotalAlloc"])
-
-
-def _page(member: Member, path: str) -> str:
-    opener = build_opener(ProxyHandler({}))
-    with opener.open(member.url + path, timeout=_PAGE_TIMEOUT_S) as page:
-        return str(page.read().decode())
+    return int(json.loads(etcd.read_page("/debug/vars"))["memstats"]["TotalAlloc"])
 
 
 def _directory_bytes(directory: Path) -> int:

@@ -8,10 +8,11 @@ something in a structure, but no ranges.
 
 import queue
 import shutil
+from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from functools import partial
-from threading import Thread
+from threading import Lock, Thread
 from typing import Any, TypeVar
 
 from google.protobuf.empty_pb2 import Empty
@@ -28,6 +29,8 @@ from miniet.tools.comparison.etcd_calls import EtcdCalls
 Result = TypeVar("Result")
 
 _READS = {"Range", "LeaseTimeToLive", "LeaseLeases", "Status", "Hash", "HashKV"}
+_WRITES = {"Put", "DeleteRange", "Txn", "Compact", "LeaseGrant", "LeaseRevoke"}
+"""The calls through which another client can change the first etcd's structures."""
 _TIMED_CODES = {"OK", "NOT_FOUND", "OUT_OF_RANGE"}
 """The two etcds may return different codes from this set, because each has its own
 timers for lease expiry and automatic compaction. The slower one soon catches up."""
@@ -36,10 +39,6 @@ _BACKLOG_MAX = 8
 """Writes by which the second etcd may lag. With more, its leases would lag too."""
 _FREE_BYTES_MIN = 160 * MIB
 """Disk space for both etcds to allocate a WAL file and extend their backend."""
-_LONG_KEY_BYTES = 513  # `owner_of` takes a key of this length for a value
-_OWN_ENTRIES_MAX = 10
-"""Raft entries without a revision, such as for automatic compactions, by which the
-first etcd may be ahead."""
 
 
 class Mirror:
@@ -48,7 +47,7 @@ class Mirror:
     A thread sends the writes in order, while the experiment continues.
 
     failure: why the second etcd no longer matches the first; empty while it does.
-    long_key_bytes: the total length of the distinct long keys that were put.
+    key_lengths: how many distinct keys of each length were put since etcd started.
 
     Args:
         second: the second etcd's client, or the error that kept it from starting.
@@ -65,10 +64,10 @@ class Mirror:
         # of a SimpleQueue.
         self._jobs: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self._sender = Thread(target=self._run_jobs, name="miniet-mirror", daemon=True)
-        self._in_flight: list[None] = []  # a counter that threads can update
-        self._extra_entries_max = 0  # raft entries that only the first may have
-        self._long_key_hashes: set[int] = set()
-        self.long_key_bytes = 0
+        self._counting = Lock()
+        self._sent_count = 0  # of `_WRITES`, to the first etcd's present process
+        self._key_hashes: set[int] = set()
+        self.key_lengths: Counter[int] = Counter()
         self.failure = "" if self._second else f"did not start ({second})"
         self._sender.start()
 
@@ -116,17 +115,24 @@ class Mirror:
             if not self.failure and shutil.disk_usage(directory).free < needed_bytes:
                 self._give_up("was stopped because the disk was nearly full")
 
-    @contextmanager
-    def sending(self) -> Iterator[None]:
-        """Wrap a call to the first etcd and its `repeat`, while the first is ahead."""
-        self._in_flight.append(None)
-        try:
-            yield
-        except KeyboardInterrupt:  # the experiment may catch it, and continue
-            self._extra_entries_max += 1
-            raise
-        finally:
-            self._in_flight.pop()
+    def count_sent(self, method: str) -> None:
+        """Count a call of the experiment, before it is sent to the first etcd."""
+        with self._counting:
+            self._sent_count += method.rpartition("/")[2] in _WRITES
+
+    def before_restart(self) -> None:
+        """Prepare for new processes, whose call counts and decoded keys start at 0."""
+        self.wait()
+        self._key_hashes.clear()
+        self.key_lengths.clear()
+        with suppress(OSError), self._counting:  # the first etcd may have crashed
+            self._sent_count -= self._received_count()
+
+    def _received_count(self) -> int:
+        """Return how many `_WRITES` the first etcd has had from all its clients."""
+        metrics = self._first.read_metrics()
+        counts = metrics.by_label("grpc_server_started_total", "grpc_method")
+        return int(sum(counts.get(name, 0) for name in _WRITES))
 
     def repeat(self, method: str, request: Message, outcome: Any) -> None:
         """Repeat a request if it is a write, given the first's response or error."""
@@ -142,7 +148,6 @@ class Mirror:
         if name == "Txn" and _only_reads(request):
             return
         if isinstance(outcome, ClientError) and "space exceeded" in str(outcome):
-            self._extra_entries_max += 2  # an alarm, and perhaps the request
             if self._first.status().dbSize + request.ByteSize() >= self._quota_bytes:
                 return  # etcd rejected it before proposing it
             # The alarm rejected it later, so only the raft log has its bytes.
@@ -151,8 +156,6 @@ class Mirror:
                 success=[{"request_delete_range": {"key": b"never deleted"}}],
             )
             method, outcome = "KV/Txn", pb.TxnResponse()
-        elif name == "LeaseGrant":
-            self._extra_entries_max += 1  # the first may revoke it sooner
         self._jobs.put(partial(self._repeat_now, method, request, outcome))
         if self._jobs.qsize() > _BACKLOG_MAX:
             self.wait()
@@ -164,28 +167,26 @@ class Mirror:
         if code and code != expected and not {code, expected} <= _TIMED_CODES:
             self._give_up(f"responded to a {name} with {code} instead of {expected}")
         for key in _keys(request) if name in ("Put", "Txn") else ():
-            if len(key) >= _LONG_KEY_BYTES and hash(key) not in self._long_key_hashes:
-                self._long_key_hashes.add(hash(key))
-                self.long_key_bytes += len(key)
+            if hash(key) not in self._key_hashes:
+                self._key_hashes.add(hash(key))
+                self.key_lengths[len(key)] += 1
 
     def check(self) -> None:
         """Give up if the first etcd has had another client, which is not mirrored."""
-        # Other threads may be writing. Read the first etcd's status, then the calls in
-        # flight, then the second etcd's status. In any other order, one of these writes
-        # could be missed, and mistaken for another client's.
-        first = self._first.status()
-        ahead_max = len(self._in_flight) + self._extra_entries_max
         second = self.run(EtcdCalls.status)
         if second is None or self._second is None:
             return
-        missed = first.raftIndex - second.raftIndex - ahead_max
-        if first.header.revision <= second.header.revision:
-            missed -= _OWN_ENTRIES_MAX
+        # A scrape leaves garbage in the first etcd, so count its calls only if its log
+        # is longer. That alone proves nothing: it may have expired a lease sooner.
+        has_other_writes = (
+            self._first.status().raftIndex > second.raftIndex
+            and self._received_count() > self._sent_count
+        )
         to_first, to_second = (
             connection_count([each.member.port]) or 0
             for each in (self._first, self._second)
         )
-        if missed > 0 or to_first > to_second:
+        if has_other_writes or to_first > to_second:
             self._give_up("gets only the requests of the experiment's own client")
 
     def _give_up(self, reason: str) -> None:

@@ -53,15 +53,13 @@ class MirroredCalls(EtcdCalls):
     ) -> Response:
         """Call the first etcd, and repeat a write on the second."""
         self.mirror.leave_disk_space(method)
-        with self.mirror.sending():
-            try:
-                response = super().call(
-                    method, request, response_type, timeout_s=timeout_s
-                )
-            except ClientError as error:
-                self.mirror.repeat(method, request, error)
-                raise
-            self.mirror.repeat(method, request, response)
+        self.mirror.count_sent(method)
+        try:
+            response = super().call(method, request, response_type, timeout_s=timeout_s)
+        except ClientError as error:
+            self.mirror.repeat(method, request, error)
+            raise
+        self.mirror.repeat(method, request, response)
         return response
 
     def _pipeline(
@@ -109,6 +107,7 @@ class MirroredCalls(EtcdCalls):
         """Stop etcd, and start it again with its data. All watchers end."""
         self.request_count += 1
         self.before_restart()
+        self.mirror.before_restart()
         self.stop_for_restart()
         self.mirror.run(EtcdCalls.stop_for_restart)
         # Start both together, because a startup renews the leases.

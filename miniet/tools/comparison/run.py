@@ -4,7 +4,7 @@ import inspect
 import os
 import sys
 import tracemalloc
-from collections.abc import Callable, Generator, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field
 from typing import Any, Generic, Protocol, TypeVar
@@ -12,19 +12,25 @@ from typing import Any, Generic, Protocol, TypeVar
 from miniet.common.callbacks import check_result
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.terminal import escape
+from miniet.common.units import MIB
 from miniet.embedded.cluster.cluster import Cluster
 from miniet.embedded.cluster.member import Member
 from miniet.embedded.cluster.real_etcd import release_of_binary
 from miniet.memory.go_numbers import go_integer
+from miniet.memory.predict import profile_of
+from miniet.memory.structures import ON_HEAP
 from miniet.node import ToyNode, limits
 from miniet.node.settings import emulated, truncation
 from miniet.server.errors import StartError
 from miniet.tools.comparison import arguments
 from miniet.tools.comparison.etcd_calls import EtcdCalls
 from miniet.tools.comparison.explanations import Activity
-from miniet.tools.comparison.meters import SAMPLING_RATE, EtcdMeter, NodeMeter
+from miniet.tools.comparison.heap import SAMPLING_RATE
+from miniet.tools.comparison.meters import EtcdMeter, NodeMeter
 from miniet.tools.comparison.mirrored_calls import MirroredCalls
 from miniet.tools.comparison.result import (
+    MAPPED,
+    OTHER,
     EtcdReading,
     MemoryComparison,
     NodeReading,
@@ -135,7 +141,9 @@ def compare_memory(
             # With node=False, an undisturbed RSS matters more.
             first_flags = [*flags, "--enable-pprof"] if node else flags
             calls = _start_etcds(binary, first_flags, stack)
-            meter = EtcdMeter(calls, may_collect_first=node)
+            meter = EtcdMeter(
+                calls, profile_of(release.name).go, may_collect_first=node
+            )
             on_etcd = _run(experiment, calls, meter, f"etcd {release.name}")
             empty = meter.empty
             notes += _mirror_notes(meter, calls.mirror.failure, on_etcd.readings[-1])
@@ -144,21 +152,39 @@ def compare_memory(
     activities = (on_etcd or on_node or _Run()).activities
     if any(run and run.has_unmeasured_requests for run in (on_node, on_etcd)):
         notes.append("Requests after the last yield were not measured; add a yield.")
+    notes += _excess_note(stages)
     summary = Summary(release, rule, stages, empty, activities)
     return MemoryComparison(release.name, stages, summary.text(notes))
 
 
 def _mirror_notes(meter: EtcdMeter, failure: str, last: EtcdReading) -> Iterator[str]:
     """Yield a note if the second etcd could not measure the heap."""
-    if last.heap_bytes is None:
+    if OTHER not in last.sizes:
         yield (
             "The rows with ? are unknown: they are measured on a second etcd, "
             f"which {failure}."
         )
-    elif meter.has_collected_first:
+    if meter.has_collected_first and last.heap_bytes is not None:
         yield (
             f"The second etcd {failure}, so the heap was measured on the first; that "
             "forces garbage collections, which can lower the RSS of later stages."
+        )
+
+
+def _excess_note(stages: Iterable[Stage]) -> Iterator[str]:
+    """Yield a note on the stage whose rows exceed its RSS by most, if there is one."""
+    excess_bytes, name = 0, ""
+    for stage in stages:
+        if stage.etcd and "RSS" in (sizes := stage.etcd.sizes):
+            rows = sum(sizes.get(each, 0) for each in (*ON_HEAP, OTHER, MAPPED))
+            excess_bytes, name = max(
+                (excess_bytes, name), (rows - sizes["RSS"], stage.name)
+            )
+    if excess_bytes >= MIB / 20:  # less would print as 0.0
+        yield (
+            f'After "{name:.30}", the rows exceed the RSS by {excess_bytes / MIB:.1f} '
+            "MiB, so the garbage is unknown and shown as 0: the heap is measured "
+            "separately, and its pages need not be resident."
         )
 
 
@@ -199,8 +225,8 @@ def _start_etcds(binary: str, flags: list[str], stack: ExitStack) -> MirroredCal
     quota_flag = "--quota-backend-bytes"
     flags = [f"{quota_flag}={_QUOTA_BYTES}", *flags]
     first = start(flags, {})
-    # Go uses the last value of an option, so the user's own GODEBUG wins.
-    options = [f"memprofilerate={SAMPLING_RATE}", os.environ.get("GODEBUG")]
+    # Go uses the last value of an option, so this rate overrides the user's.
+    options = [os.environ.get("GODEBUG"), f"memprofilerate={SAMPLING_RATE}"]
     environment = {"GODEBUG": ",".join(filter(None, options)), "GOGC": "50"}
     # The second etcd has no quota, because its file can reach one a few writes sooner.
     own_flags = ["--enable-pprof", f"{quota_flag}=-1"]

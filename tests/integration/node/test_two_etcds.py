@@ -17,7 +17,14 @@ import pytest
 import miniet
 from miniet.client import ClientError, EtcdClient, watcher_of
 from miniet.common.units import KIB, MIB
-from miniet.pb.rpc_pb2 import PutRequest, PutResponse, RangeRequest, TxnRequest
+from miniet.pb.rpc_pb2 import (
+    AlarmRequest,
+    AlarmResponse,
+    PutRequest,
+    PutResponse,
+    RangeRequest,
+    TxnRequest,
+)
 from miniet.tools.comparison.summary import Summary
 from tests.integration.node.test_compare_memory import binary_of
 
@@ -88,6 +95,82 @@ def test_values_that_a_watcher_holds_are_not_confused_with_keys():
     assert mib(result, "keyIndex") == pytest.approx([1.2], abs=0.8)
 
 
+def write_keys(etcd, prefix, count, value):
+    for first in range(0, count, 100):
+        etcd.txn(success={f"{prefix}{first + n:06}": value for n in range(100)})
+
+
+@pytest.mark.parametrize("release", ["3.5", "3.6", "3.7"])
+def test_small_values_that_a_watcher_holds_are_not_in_the_key_index(release):
+    def experiment(etcd):
+        write_keys(etcd, "/other/" + 200 * "x", 10_000, "")
+        yield "keys"
+        with etcd.watch("/pods/", prefix=True):
+            for _ in range(100):
+                write_keys(etcd, "/pods/", 100, bytes(400))
+            yield "unread events"
+        yield "closed"
+
+    result = on_etcd(experiment, release)
+    assert mib(result, "keyIndex") == pytest.approx([3.5, 3.7, 3.7], abs=0.9)
+    assert mib(result, "watchers") == [0, pytest.approx(5, abs=1.2), 0]
+
+
+@pytest.mark.parametrize("ending", ["compaction", "restart"])
+def test_keys_that_etcd_has_freed_take_no_bytes_from_the_watchers(ending):
+    def experiment(etcd):
+        write_keys(etcd, "/old/" + 400 * "x", 10_000, "")
+        etcd.delete("/old/", prefix=True)
+        etcd.compact(etcd.put("last"))
+        if ending == "restart":
+            etcd.restart()
+        etcd.watch("/pods/", prefix=True)
+        for _ in range(100):  # only a restart shows that no key has the values' size
+            write_keys(etcd, "/pods/", 100, bytes(411 if ending == "restart" else 470))
+
+    result = on_etcd(experiment)
+    assert mib(result, "keyIndex")[0] < 1 < 4 < mib(result, "watchers")[0]
+
+
+@pytest.mark.parametrize("has_other_client", [False, True])
+def test_heap_is_measured_even_if_godebug_turns_profiling_off(
+    monkeypatch, has_other_client
+):
+    def experiment(etcd):
+        for _ in range(20):
+            if has_other_client and not isinstance(etcd, miniet.ToyNode):
+                write_with_another_client(etcd)
+            else:
+                etcd.put("key", bytes(MIB))
+
+    monkeypatch.setenv("GODEBUG", "memprofilerate=0")
+    result = miniet.compare_memory(experiment, binary_of("3.6"))
+    etcd = result.stages[0].etcd
+    assert 20 * MIB < etcd.heap_bytes < 45 * MIB
+    if has_other_client:  # the first etcd has the user's GODEBUG, and so no profile
+        assert "raft log" not in etcd.sizes
+        assert "The rows with ? are unknown" in summary(result)
+    else:
+        assert mib(result, "raft log") == pytest.approx([20], abs=1)
+
+
+def test_rows_that_exceed_the_rss_get_a_note():
+    def experiment(etcd):
+        yield "alike"
+        for _ in range(100):
+            second_of(etcd).put("key", bytes(MIB))
+        yield "larger second"
+
+    result = on_etcd(experiment)
+    sizes = result.stages[1].etcd.sizes
+    excess_mib = (sum([*sizes.values()][:7]) - sizes["RSS"]) / MIB
+    assert excess_mib > 50
+    assert f'"larger second", the rows exceed the RSS by {excess_mib:.1f}' in summary(
+        result
+    )
+    assert "alike" not in summary(result)
+
+
 def test_first_etcd_is_never_collected_and_the_second_gets_no_ranges(monkeypatch):
     def experiment(etcd):
         etcd.put("key", bytes(MIB))
@@ -99,9 +182,9 @@ def test_first_etcd_is_never_collected_and_the_second_gets_no_ranges(monkeypatch
             etcd.txn(TxnRequest(success=[{"request_range": {"key": b"key"}}]))
         assert debug_vars(second)["memstats"]["TotalAlloc"] - before < 5 * MIB
         assert debug_vars(etcd)["memstats"]["NumForcedGC"] == 0
-        for client, expected in (etcd, "="), (second, "=memprofilerate=16384,"):
+        for client, expected in (etcd, ""), (second, ",memprofilerate=16384"):
             environment = Path(f"/proc/{client.member.pid}/environ").read_text()
-            assert f"GODEBUG{expected}madvdontneed=1" in environment.split("\0")
+            assert f"GODEBUG=madvdontneed=1{expected}" in environment.split("\0")
         yield
 
     monkeypatch.setenv("GODEBUG", "madvdontneed=1")
@@ -379,6 +462,65 @@ def test_heap_is_reported_as_unknown_once_the_second_etcd_differs(disturb, reaso
     assert after.heap_bytes is after.sizes.get("raft log") is None
     assert re.search(r"raft log +0.0 +\?\n", str(result))
     assert re.fullmatch(rf"The rows with \? are unknown.* {reason}.*", summary(result))
+
+
+def grant_leases(etcd):
+    for _ in range(50):
+        etcd.lease(600)
+
+
+def expire_leases(etcd):
+    for _ in range(50):
+        etcd.lease(1)
+    etcd.advance(2)
+
+
+def write_and_restart(etcd):
+    grant_leases(etcd)
+    etcd.restart()
+
+
+@pytest.mark.parametrize(
+    ("release", "before"),
+    [
+        *((release, grant_leases) for release in ("3.4", "3.5", "3.6", "3.7")),
+        ("3.6", expire_leases),
+        ("3.6", write_and_restart),
+    ],
+)
+def test_one_write_of_another_client_is_noticed_after_any_own_requests(release, before):
+    def experiment(etcd):
+        before(etcd)
+        yield
+        write_with_another_client(etcd)
+        yield
+
+    own, other = (stage.etcd for stage in on_etcd(experiment, release).stages)
+    assert own.heap_bytes is not None
+    assert other.heap_bytes is None
+
+
+def test_write_of_another_client_is_noticed_after_a_restart():
+    def experiment(etcd):
+        write_with_another_client(etcd)
+        etcd.restart()
+
+    assert "own client" in summary(on_etcd(experiment))
+
+
+def test_entries_that_only_the_first_etcd_has_need_not_be_writes_of_another_client():
+    def experiment(etcd):
+        etcd.put("key")
+        with EtcdClient(etcd.endpoint.address) as probe:
+            for _ in range(30):  # as a health check does; each adds a raft entry
+                probe.call("Maintenance/Alarm", AlarmRequest(), AlarmResponse)
+            probe.get("key")
+        yield
+        etcd.restart()
+        etcd.put("key")
+        yield
+
+    assert "?" not in str(on_etcd(experiment))
 
 
 def test_experiment_with_its_own_client_gets_its_heap_from_the_first_etcd():

@@ -58,7 +58,8 @@ MAY_IMPORT: dict[str, set[str]] = {
     "testing": CLUSTER | {"node"},
     "tools": set(),
     "tools.comparison": CLUSTER
-    | {"diagnosis.evidence", "memory", "node", "server.errors", "server.settings"},
+    | {"diagnosis.evidence", "memory", "memory.predict", "node"}
+    | {"server.errors", "server.settings"},
     "tools.explore": CLUSTER
     | MODEL
     | {"diagnosis.report", "diagnosis.view.local", "engine.compactor"}

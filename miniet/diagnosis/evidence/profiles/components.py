@@ -163,16 +163,19 @@ _DECODED = re.compile(
     re.MULTILINE,
 )
 _OF_ETCD = re.compile(r"etcd-io/|etcd\.io/|coreos/|^runtime\.malg|grpc|/cmux\.", re.M)
-_KEY_BYTES_MAX = 512
+KEY_BYTES_MAX = 512
 """Objects decoded from a raft entry are assumed to be values, not keys, if their mean
 size exceeds this."""
 
 
-def owner_of(stack: HeapStack, *, is_embedded: bool = False) -> Owner:
+def owner_of(
+    stack: HeapStack, *, is_embedded: bool = False, key_bytes_max: int = KEY_BYTES_MAX
+) -> Owner:
     """Return the owner of a stack's objects.
 
     Args:
         is_embedded: whether etcd shares its process with another program.
+        key_bytes_max: with 0, decoded keys are `APPLIED_VALUES` too.
     """
     text = "\n".join(stack.frames)
     if is_embedded and ("k8s.io/" in text or not _OF_ETCD.search(text)):
@@ -192,7 +195,10 @@ def owner_of(stack: HeapStack, *, is_embedded: bool = False) -> Owner:
         # token refers to.
         if "consumeString" in text:
             return Owner.AUTH_TOKENS
-        if stack.in_use_bytes > _KEY_BYTES_MAX * stack.in_use_count > 0:
+        if (
+            stack.in_use_count
+            and stack.in_use_bytes > key_bytes_max * stack.in_use_count
+        ):
             return Owner.APPLIED_VALUES
     return owner
 

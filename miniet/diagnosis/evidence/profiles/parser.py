@@ -9,6 +9,7 @@ import math
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from itertools import islice
 from typing import Any
 
@@ -41,6 +42,7 @@ def parse_text(
 
     Args:
         by_size: keep a separate stack for each object size, instead of their sum.
+            Its `largest_bytes` is exactly that size.
     """
     header = _HEADER.search(text)
     if header is None:
@@ -49,6 +51,7 @@ def parse_text(
         raise ValueError("the file contains several heap profiles; save one per file")
     rate = sampling_rate(text)
     rows: list[_Row] = []
+    object_sizes: list[int] = []
     frames: list[str] = []
     for line in text[header.end() :].splitlines():
         if found := _FRAME.match(line):
@@ -58,12 +61,20 @@ def parse_text(
             frames = []
             values = _scaled(count, size, rate) + _scaled(all_count, all_size, rate)
             rows.append((frames, values))
-    groups = [[row] for row in rows] if by_size else [rows]
+            object_sizes.append(all_size // max(all_count, 1))
+    if by_size:
+        stacks = tuple(
+            replace(stack, largest_bytes=size)
+            for row, size in zip(rows, object_sizes, strict=True)
+            for stack in _stacks([row])
+        )
+    else:
+        stacks = _stacks(rows)
     memstats = {name: int(value) for name, value in _MEMSTAT.findall(text)}
     return HeapProfile(
         origin=origin,
         time_s=memstats.get("LastGC", 0) / 1e9 or None,
-        stacks=tuple(stack for group in groups for stack in _stacks(group)),
+        stacks=stacks,
         memstats=memstats,
     )
 
