@@ -22,7 +22,8 @@ class LiveHeap:
 
     total_bytes: int
     structures: dict[str, int]
-    is_coarse: bool
+    is_coarse: bool = False
+    has_watch_streams: bool = False
 
 
 def read_live_heap(
@@ -32,14 +33,15 @@ def read_live_heap(
 
     etcd decodes keys and values in the same function, so a profile shows only their
     sizes. The keyIndex gets the known keys' bytes of each size. The other decoded bytes
-    belong to watch events.
+    belong to watch events. A key that a compaction has freed still counts as known, so
+    it can claim the bytes of an event's value of the same size.
 
     Args:
         key_lengths: how many distinct keys of each length were put.
         has_all_keys: if False, all small decoded objects count as keys too.
     """
     etcd.revision()  # a read waits for a running commit
-    has_streams = etcd.read_metrics().get("etcd_debugging_mvcc_watch_stream_total")
+    stream_count = etcd.read_metrics().get("etcd_debugging_mvcc_watch_stream_total")
     for _ in range(3):  # the second collection empties gRPC's buffer pools
         text = etcd.read_page("/debug/pprof/heap?gc=1&debug=1")
     profile, rate = parse_text(text, by_size=True), sampling_rate(text)
@@ -47,7 +49,7 @@ def read_live_heap(
         raise MinietError("it returned no heap profile")
     total_bytes = profile.memstats["HeapAlloc"]
     if not rate:
-        return LiveHeap(total_bytes, {}, is_coarse=False)
+        return LiveHeap(total_bytes, {})
 
     key_bytes: Counter[int] = Counter()  # by the size of the allocation
     for length, count in key_lengths.items():
@@ -69,6 +71,4 @@ def read_live_heap(
     # error of the largest structure.
     scale = min(1, total_bytes / max(1, sampled.total()))
     structures = {k: int(scale * size) for k, size in go_heap_sizes(sampled).items()}
-    if not has_streams:  # the row would otherwise have the buffers of connections
-        structures["watchers"] = 0
-    return LiveHeap(total_bytes, structures, rate > SAMPLING_RATE)
+    return LiveHeap(total_bytes, structures, rate > SAMPLING_RATE, bool(stream_count))

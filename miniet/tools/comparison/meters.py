@@ -174,6 +174,8 @@ class EtcdMeter:
             heap_bytes = max(0, heap.total_bytes - empty.total_bytes)
         if heap and heap.structures:
             own = {k: max(0, heap.structures[k] - empty.structures[k]) for k in ON_HEAP}
+            if not heap.has_watch_streams:  # what remains are buffers of connections
+                own["watchers"] = 0
             sizes |= own | {OTHER: max(0, heap.total_bytes - sum(own.values()))}
             if process:
                 rest = process.resident_bytes - (mapped_bytes or 0) - heap.total_bytes

@@ -115,18 +115,23 @@ class Mirror:
             if not self.failure and shutil.disk_usage(directory).free < needed_bytes:
                 self._give_up("was stopped because the disk was nearly full")
 
-    def count_sent(self, method: str) -> None:
-        """Count a call of the experiment, before it is sent to the first etcd."""
-        with self._counting:
-            self._sent_count += method.rpartition("/")[2] in _WRITES
+    def count_sent(self, method: str, count: int = 1) -> None:
+        """Count a call before it is sent to the first etcd; -1 if it did not arrive."""
+        if method.rpartition("/")[2] in _WRITES:
+            with self._counting:
+                self._sent_count += count
 
-    def before_restart(self) -> None:
-        """Prepare for new processes, whose call counts and decoded keys start at 0."""
+    def reset_counts(self) -> None:
+        """Prepare for a restart, after which etcd has no calls and no decoded keys."""
         self.wait()
         self._key_hashes.clear()
         self.key_lengths.clear()
-        with suppress(OSError), self._counting:  # the first etcd may have crashed
-            self._sent_count -= self._received_count()
+        with self._counting:
+            received_count = 0
+            with suppress(OSError):  # the first etcd may have crashed
+                received_count = self._received_count()
+            # A negative count carries other clients' writes over to the next `check`.
+            self._sent_count = min(0, self._sent_count - received_count)
 
     def _received_count(self) -> int:
         """Return how many `_WRITES` the first etcd has had from all its clients."""
@@ -177,7 +182,7 @@ class Mirror:
         if second is None or self._second is None:
             return
         # A scrape leaves garbage in the first etcd, so count its calls only if its log
-        # is longer. That alone proves nothing: it may have expired a lease sooner.
+        # is longer. It may also be longer because a lease has expired there sooner.
         has_other_writes = (
             self._first.status().raftIndex > second.raftIndex
             and self._received_count() > self._sent_count

@@ -159,16 +159,18 @@ def compare_memory(
 
 def _mirror_notes(meter: EtcdMeter, failure: str, last: EtcdReading) -> Iterator[str]:
     """Yield a note if the second etcd could not measure the heap."""
-    if OTHER not in last.sizes:
+    if last.heap_bytes is None:
         yield (
             "The rows with ? are unknown: they are measured on a second etcd, "
             f"which {failure}."
         )
-    if meter.has_collected_first and last.heap_bytes is not None:
+    elif meter.has_collected_first:
         yield (
             f"The second etcd {failure}, so the heap was measured on the first; that "
             "forces garbage collections, which can lower the RSS of later stages."
         )
+        if OTHER not in last.sizes:
+            yield "Its heap profile is off, so the rows with ? are unknown."
 
 
 def _excess_note(stages: Iterable[Stage]) -> Iterator[str]:
@@ -184,7 +186,7 @@ def _excess_note(stages: Iterable[Stage]) -> Iterator[str]:
         yield (
             f'After "{name:.30}", the rows exceed the RSS by {excess_bytes / MIB:.1f} '
             "MiB, so the garbage is unknown and shown as 0: the heap is measured "
-            "separately, and its pages need not be resident."
+            "separately, and some of its pages may not be resident."
         )
 
 
@@ -225,9 +227,11 @@ def _start_etcds(binary: str, flags: list[str], stack: ExitStack) -> MirroredCal
     quota_flag = "--quota-backend-bytes"
     flags = [f"{quota_flag}={_QUOTA_BYTES}", *flags]
     first = start(flags, {})
-    # Go uses the last value of an option, so this rate overrides the user's.
-    options = [os.environ.get("GODEBUG"), f"memprofilerate={SAMPLING_RATE}"]
-    environment = {"GODEBUG": ",".join(filter(None, options)), "GOGC": "50"}
+    # Go uses the last value of an option. The user's rate wins, unless it is 0 (off).
+    given = os.environ.get("GODEBUG", "").split(",")
+    kept = (each for each in given if each not in ("", "memprofilerate=0"))
+    options = [f"memprofilerate={SAMPLING_RATE}", *kept]
+    environment = {"GODEBUG": ",".join(options), "GOGC": "50"}
     # The second etcd has no quota, because its file can reach one a few writes sooner.
     own_flags = ["--enable-pprof", f"{quota_flag}=-1"]
     if release_of_binary(binary).minor > 4:  # only some patches of 3.4 have this flag

@@ -149,9 +149,18 @@ def test_heap_is_measured_even_if_godebug_turns_profiling_off(
     assert 20 * MIB < etcd.heap_bytes < 45 * MIB
     if has_other_client:  # the first etcd has the user's GODEBUG, and so no profile
         assert "raft log" not in etcd.sizes
-        assert "The rows with ? are unknown" in summary(result)
+        assert "profile is off, so the rows with ? are unknown" in summary(result)
     else:
         assert mib(result, "raft log") == pytest.approx([20], abs=1)
+
+
+def test_users_finer_sampling_rate_applies_and_an_idle_watcher_is_small(monkeypatch):
+    def experiment(etcd):
+        etcd.watch("key")
+        assert "heap/2\n" in second_of(etcd).read_page("/debug/pprof/heap?debug=1")
+
+    monkeypatch.setenv("GODEBUG", "memprofilerate=1")
+    assert 0 < mib(on_etcd(experiment), "watchers")[0] < 0.1
 
 
 def test_rows_that_exceed_the_rss_get_a_note():
@@ -182,9 +191,9 @@ def test_first_etcd_is_never_collected_and_the_second_gets_no_ranges(monkeypatch
             etcd.txn(TxnRequest(success=[{"request_range": {"key": b"key"}}]))
         assert debug_vars(second)["memstats"]["TotalAlloc"] - before < 5 * MIB
         assert debug_vars(etcd)["memstats"]["NumForcedGC"] == 0
-        for client, expected in (etcd, ""), (second, ",memprofilerate=16384"):
+        for client, expected in (etcd, "="), (second, "=memprofilerate=16384,"):
             environment = Path(f"/proc/{client.member.pid}/environ").read_text()
-            assert f"GODEBUG=madvdontneed=1{expected}" in environment.split("\0")
+            assert f"GODEBUG{expected}madvdontneed=1" in environment.split("\0")
         yield
 
     monkeypatch.setenv("GODEBUG", "madvdontneed=1")
@@ -475,6 +484,18 @@ def expire_leases(etcd):
     etcd.advance(2)
 
 
+def send_oversized_requests(etcd):
+    for size in 3 * MIB, 1600 * KIB:  # gRPC rejects the first, and etcd the second
+        with pytest.raises(ClientError, match="large"):
+            etcd.put("key", bytes(size))
+
+
+def write_and_crash(etcd):
+    grant_leases(etcd)
+    etcd.member.kill()
+    etcd.restart()
+
+
 def write_and_restart(etcd):
     grant_leases(etcd)
     etcd.restart()
@@ -486,6 +507,8 @@ def write_and_restart(etcd):
         *((release, grant_leases) for release in ("3.4", "3.5", "3.6", "3.7")),
         ("3.6", expire_leases),
         ("3.6", write_and_restart),
+        ("3.6", write_and_crash),
+        ("3.6", send_oversized_requests),
     ],
 )
 def test_one_write_of_another_client_is_noticed_after_any_own_requests(release, before):
@@ -511,6 +534,7 @@ def test_write_of_another_client_is_noticed_after_a_restart():
 def test_entries_that_only_the_first_etcd_has_need_not_be_writes_of_another_client():
     def experiment(etcd):
         etcd.put("key")
+        send_oversized_requests(etcd)
         with EtcdClient(etcd.endpoint.address) as probe:
             for _ in range(30):  # as a health check does; each adds a raft entry
                 probe.call("Maintenance/Alarm", AlarmRequest(), AlarmResponse)

@@ -175,7 +175,8 @@ def owner_of(
 
     Args:
         is_embedded: whether etcd shares its process with another program.
-        key_bytes_max: with 0, decoded keys are `APPLIED_VALUES` too.
+        key_bytes_max: larger decoded objects are `APPLIED_VALUES`. A caller that knows
+            the keys passes 0, and subtracts them itself.
     """
     text = "\n".join(stack.frames)
     if is_embedded and ("k8s.io/" in text or not _OF_ETCD.search(text)):
