@@ -386,8 +386,10 @@ class Controls(ABC):
         Heap sizes include other servers and nodes in this process. The call first waits
         for pending writes and commits the backend, unless a `hold` prevents that.
 
-        After more than one compaction, the estimate for etcd's keyIndex can be far too
-        low, and the printed result says so. The toy node has the right size.
+        The estimate for etcd's keyIndex assumes that all keys have the same history, so
+        it can be less than half of etcd's size. After more than one compaction it can
+        be far lower still, and the printed result says so. The toy node's estimate
+        follows every key.
 
         A restart without `data_dir` keeps only the raft entries since the last snapshot
         in memory. etcd can reload many more; see `Server.restart`.

@@ -17,7 +17,7 @@ from miniet.memory.tracing import TracingError
 
 _AFTER_COMPACTIONS = (
     "After several compactions, the estimate for etcd's keyIndex can be far too low.\n"
-    "For the right size, send the same requests to a miniet.ToyNode."
+    "For the right estimate, send the same requests to a miniet.ToyNode."
 )
 
 

@@ -184,7 +184,7 @@ def _sum_once(mappings: Iterable[re.Match[str]]) -> Counter[str]:
     it is listed again. The later record then replaces the range that the two share.
     """
     records = [(int(each[2], 16), int(each[1], 16), each[0]) for each in mappings]
-    records.sort(key=itemgetter(0))  # by their last address
+    records.sort(key=itemgetter(0))  # by end address
     sums: Counter[str] = Counter()
     counted_from = 1 << 64
     for _, start, text in reversed(records):

@@ -50,19 +50,18 @@ class Sizes(dict[str, int]):
 class EtcdSizes(Sizes):
     """Estimated bytes of etcd's heap.
 
-    Args:
-        note: a caveat that is printed below the sizes.
+    note: a caveat that is printed below the sizes; usually empty.
     """
 
-    _note = ""  # the default for an earlier release's pickle
+    note = ""  # the default for an earlier release's pickle
 
     def __init__(self, sizes: _Items = (), version: str = "", note: str = "") -> None:
         super().__init__(sizes)
-        self._version, self._note = version, note
+        self._version, self.note = version, note
 
     def __repr__(self) -> str:
         lines = [f"{name:14}{self.cell(name)}" for name in self]
-        return "\n".join([*lines, *self._note.splitlines()])
+        return "\n".join([*lines, *self.note.splitlines()])
 
     def cell(self, name: str) -> str:
         """Return the formatted size of a structure, labeled as an estimate."""
@@ -96,7 +95,7 @@ class NodeSizes(Sizes):
                 f"The measured heap includes {nodes} that a variable or a notebook's "
                 "output keeps alive."
             )
-        return "\n".join([*lines, *self.etcd._note.splitlines()])
+        return "\n".join([*lines, *self.etcd.note.splitlines()])
 
 
 def heap_sizes(by_file: Iterable[tracemalloc.Statistic]) -> Sizes:

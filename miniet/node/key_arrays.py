@@ -3,11 +3,11 @@
 etcd keeps a key's generations in a Go slice. Each generation has a slice of revisions.
 A compaction only moves the start of these slices, so their arrays stay allocated:
 
-                   revisions   slots   left over
-    5 puts                 5       8           0
-    compaction             1       8           7   one revision needs only one slot
-    3 more puts            4       8           4
-    1 more put             5       8           0   a new array replaces the full one
+                   length   capacity   slots allocated
+    5 puts              5          8         8
+    compaction          1          4         8   the slice starts at the fifth slot
+    3 more puts         4          4         8
+    1 more put          5          8         8   a new array replaces the full one
 
 Compacted generations and their revisions stay allocated in the same way. Each delete of
 the key appends a generation, and the old ones are freed when their array is full.
@@ -29,9 +29,10 @@ from miniet.mvcc.key_index import Generation, KeyIndex
 _ROW = Struct("4q")
 """The two arrays of a key that a compaction can cut, as etcd has them.
 
-Each has a size in bytes and a capacity: the number of items that its slice can reach
-before the array is replaced. First comes the oldest generation's array of revisions,
-and then the array of generations, whose size includes the compacted ones' revisions.
+rev_bytes: the size of the oldest generation's array of revisions.
+rev_capacity: the length that this generation can reach before its array is replaced.
+gen_bytes: the size of the array of generations, plus the compacted ones' revisions.
+gen_capacity: the generations that the key can have before that array is replaced.
 """
 _NEVER_CUT = _ROW.pack(0, 0, 0, 0)
 _STORED = Struct(f"Q{_ROW.size}s")  # the `id` of the key's entry, and its row
@@ -47,8 +48,8 @@ class KeyArrays:
     Keys leave the index only in a compaction, which rewrites the rows. So the rows stay
     in the index's order, and one walk matches them with their entries.
 
-    The rows are in an anonymous memory map, up to its file position. On Python's heap,
-    a tracemalloc snapshot would show them as memory that the compaction has added.
+    The rows are in an anonymous memory map, and its `tell()` is their end. On Python's
+    heap, a tracemalloc snapshot would show them as memory that a compaction has added.
     """
 
     def __init__(self, go: Go) -> None:
@@ -94,7 +95,7 @@ class KeyArrays:
         for entry in entries:
             if entry is None:
                 continue
-            if owner and owner == id(entry):
+            if owner and owner == id(entry):  # 0 after the last row
                 yield entry, row
                 owner, row = next(stored, (0, b""))
             else:
@@ -110,19 +111,20 @@ class KeyArrays:
                 yield row_bytes(row, length, 1)
                 continue
             yield row_bytes(row, packed.count(closed[0].revisions), len(closed) + 1)
-            if len(closed) > 1:
+            if len(closed) > 1:  # even an empty slice is an allocation
                 for each in closed[1:]:
                     yield self._new_bytes(packed.count(each.revisions))
             yield self._new_bytes(length)
 
     def _cut(self, entry: KeyIndex, row: bytes, dropped: int, cut: int) -> bytes:
-        """Drop a key's oldest generations, and then cut revisions from the next one."""
+        """Drop the `dropped` oldest generations, and `cut` revisions of the next."""
+        # The entry itself holds the newest generation.
         generations: list[Generation | KeyIndex] = [*(entry.closed or ()), entry]
         length = packed.count(generations[0].revisions)
         grown = self._grown(row, length, len(generations))
         rev_bytes, rev_capacity, gen_bytes, gen_capacity = grown
         for following in generations[1 : dropped + 1]:
-            gen_bytes += rev_bytes
+            gen_bytes += rev_bytes  # a dropped generation still points to its array
             rev_bytes = self._new_bytes(packed.count(following.revisions))
             rev_capacity = rev_bytes // REVISION_BYTES
         return _ROW.pack(

@@ -97,15 +97,15 @@ def raft_log(counts: Counts, profile: Profile, history: History) -> Band:
     )
 
 
-def entry_data_bytes(lengths: Iterable[int], go: Go, header_bytes: int = 0) -> int:
+def entry_data_bytes(lengths: Iterable[int], go: Go, extra_bytes: int = 0) -> int:
     """Return what Go allocates for the data of raft entries, given each one's length.
 
     Add the result to a prediction for `raft_payload_bytes=0`, which has only the array.
 
     Args:
-        header_bytes: added to each length; an empty entry has no header.
+        extra_bytes: added to the length of each entry that is not empty.
     """
-    allocated = cache(lambda length: length and size_class(length + header_bytes, go))
+    allocated = cache(lambda length: length and size_class(length + extra_bytes, go))
     return sum(map(allocated, lengths))
 
 
