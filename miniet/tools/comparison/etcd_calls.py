@@ -12,7 +12,6 @@ from miniet.client import SlowClient
 from miniet.client.calls import LONG_TIMEOUT_S, Event, Response
 from miniet.client.watch import WatchStream
 from miniet.clock import to_seconds
-from miniet.diagnosis.evidence.metrics import Metrics, MetricSample
 from miniet.embedded.cluster.member import Member
 from miniet.embedded.hosting.process import pause
 from miniet.node import ELECTION_TIMEOUT_S, STRUCTURES
@@ -61,10 +60,6 @@ class EtcdCalls(SlowClient):
         opener = build_opener(ProxyHandler({}))
         with opener.open(self.member.url + path, timeout=_PAGE_TIMEOUT_S) as page:
             return str(page.read().decode())
-
-    def read_metrics(self) -> MetricSample:
-        """Scrape etcd's metrics."""
-        return Metrics(self.read_page("/metrics")).sample
 
     def advance(self, seconds: float | timedelta) -> None:
         """Sleep for `seconds`, then wait until etcd has revoked the expired leases."""

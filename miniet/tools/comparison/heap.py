@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from miniet.diagnosis.evidence.metrics import Metrics
 from miniet.diagnosis.evidence.profiles.components import KEY_BYTES_MAX, Owner, owner_of
 from miniet.diagnosis.evidence.profiles.parser import parse_text, sampling_rate
 from miniet.errors import MinietError
@@ -41,7 +42,8 @@ def read_live_heap(
         has_all_keys: if False, all small decoded objects count as keys too.
     """
     etcd.revision()  # a read waits for a running commit
-    stream_count = etcd.read_metrics().get("etcd_debugging_mvcc_watch_stream_total")
+    metrics = Metrics(etcd.read_page("/metrics")).sample
+    stream_count = metrics.get("etcd_debugging_mvcc_watch_stream_total")
     for _ in range(3):  # the second collection empties gRPC's buffer pools
         text = etcd.read_page("/debug/pprof/heap?gc=1&debug=1")
     profile, rate = parse_text(text, by_size=True), sampling_rate(text)

@@ -10,9 +10,9 @@ import queue
 import shutil
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import partial
-from threading import Lock, Thread
+from threading import Thread
 from typing import Any, TypeVar
 
 from google.protobuf.empty_pb2 import Empty
@@ -29,8 +29,6 @@ from miniet.tools.comparison.etcd_calls import EtcdCalls
 Result = TypeVar("Result")
 
 _READS = {"Range", "LeaseTimeToLive", "LeaseLeases", "Status", "Hash", "HashKV"}
-_WRITES = {"Put", "DeleteRange", "Txn", "Compact", "LeaseGrant", "LeaseRevoke"}
-"""The calls through which another client can change the first etcd's structures."""
 _TIMED_CODES = {"OK", "NOT_FOUND", "OUT_OF_RANGE"}
 """The two etcds may return different codes from this set, because each has its own
 timers for lease expiry and automatic compaction. The slower one soon catches up."""
@@ -39,6 +37,9 @@ _BACKLOG_MAX = 8
 """Writes by which the second etcd may lag. With more, its leases would lag too."""
 _FREE_BYTES_MIN = 160 * MIB
 """Disk space for both etcds to allocate a WAL file and extend their backend."""
+_OWN_ENTRIES_MAX = 10
+"""Raft entries without a revision, such as for automatic compactions, by which the
+first etcd may be ahead."""
 
 
 class Mirror:
@@ -64,8 +65,9 @@ class Mirror:
         # of a SimpleQueue.
         self._jobs: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self._sender = Thread(target=self._run_jobs, name="miniet-mirror", daemon=True)
-        self._counting = Lock()
-        self._sent_count = 0  # of `_WRITES`, to the first etcd's present process
+        self._in_flight: list[None] = []  # a counter that threads can update
+        self._extra_entries_max = 0  # raft entries that only the first may have
+        self._leases: set[int] = set()  # granted, and not revoked by a request
         self._key_hashes: set[int] = set()
         self.key_lengths: Counter[int] = Counter()
         self.failure = "" if self._second else f"did not start ({second})"
@@ -115,29 +117,17 @@ class Mirror:
             if not self.failure and shutil.disk_usage(directory).free < needed_bytes:
                 self._give_up("was stopped because the disk was nearly full")
 
-    def count_sent(self, method: str, count: int = 1) -> None:
-        """Count a call before it is sent to the first etcd; -1 if it did not arrive."""
-        if method.rpartition("/")[2] in _WRITES:
-            with self._counting:
-                self._sent_count += count
-
-    def reset_counts(self) -> None:
-        """Prepare for a restart, after which etcd has no calls and no decoded keys."""
-        self.wait()
-        self._key_hashes.clear()
-        self.key_lengths.clear()
-        with self._counting:
-            received_count = 0
-            with suppress(OSError):  # the first etcd may have crashed
-                received_count = self._received_count()
-            # A negative count carries other clients' writes over to the next `check`.
-            self._sent_count = min(0, self._sent_count - received_count)
-
-    def _received_count(self) -> int:
-        """Return how many `_WRITES` the first etcd has had from all its clients."""
-        metrics = self._first.read_metrics()
-        counts = metrics.by_label("grpc_server_started_total", "grpc_method")
-        return int(sum(counts.get(name, 0) for name in _WRITES))
+    @contextmanager
+    def sending(self) -> Iterator[None]:
+        """Wrap a call to the first etcd and its `repeat`, while the first is ahead."""
+        self._in_flight.append(None)
+        try:
+            yield
+        except KeyboardInterrupt:  # the experiment may catch it, and continue
+            self._extra_entries_max += 1
+            raise
+        finally:
+            self._in_flight.pop()
 
     def repeat(self, method: str, request: Message, outcome: Any) -> None:
         """Repeat a request if it is a write, given the first's response or error."""
@@ -153,6 +143,7 @@ class Mirror:
         if name == "Txn" and _only_reads(request):
             return
         if isinstance(outcome, ClientError) and "space exceeded" in str(outcome):
+            self._extra_entries_max += 2  # an alarm, and perhaps the request
             if self._first.status().dbSize + request.ByteSize() >= self._quota_bytes:
                 return  # etcd rejected it before proposing it
             # The alarm rejected it later, so only the raft log has its bytes.
@@ -161,6 +152,11 @@ class Mirror:
                 success=[{"request_delete_range": {"key": b"never deleted"}}],
             )
             method, outcome = "KV/Txn", pb.TxnResponse()
+        elif not isinstance(outcome, ClientError):
+            if isinstance(request, pb.LeaseGrantRequest):
+                self._leases.add(outcome.ID)
+            elif isinstance(request, pb.LeaseRevokeRequest):
+                self._leases.discard(request.ID)
         self._jobs.put(partial(self._repeat_now, method, request, outcome))
         if self._jobs.qsize() > _BACKLOG_MAX:
             self.wait()
@@ -176,22 +172,33 @@ class Mirror:
                 self._key_hashes.add(hash(key))
                 self.key_lengths[len(key)] += 1
 
+    def forget_keys(self) -> None:
+        """Prepare for a restart, after which no request holds a key's bytes."""
+        self.wait()
+        self._key_hashes.clear()
+        self.key_lengths.clear()
+
     def check(self) -> None:
         """Give up if the first etcd has had another client, which is not mirrored."""
+        # Other threads may be writing. Read the first etcd's status, then the calls in
+        # flight, then the second etcd's status. In any other order, one of these writes
+        # could be missed, and mistaken for another client's.
+        first = self._first.status()
+        ahead_max = len(self._in_flight) + self._extra_entries_max
         second = self.run(EtcdCalls.status)
         if second is None or self._second is None:
             return
-        # A scrape leaves garbage in the first etcd, so count its calls only if its log
-        # is longer. It may also be longer because a lease has expired there sooner.
-        has_other_writes = (
-            self._first.status().raftIndex > second.raftIndex
-            and self._received_count() > self._sent_count
-        )
+        missed = first.raftIndex - second.raftIndex - ahead_max
+        if first.header.revision <= second.header.revision:
+            missed -= _OWN_ENTRIES_MAX
+        if missed > 0:  # each expired lease may have been revoked sooner on the first
+            self._first.revision()  # a read waits until those entries are applied
+            missed -= len(self._leases.difference(self._first.leases()))
         to_first, to_second = (
             connection_count([each.member.port]) or 0
             for each in (self._first, self._second)
         )
-        if has_other_writes or to_first > to_second:
+        if missed > 0 or to_first > to_second:
             self._give_up("gets only the requests of the experiment's own client")
 
     def _give_up(self, reason: str) -> None:

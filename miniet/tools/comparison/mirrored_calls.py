@@ -53,15 +53,15 @@ class MirroredCalls(EtcdCalls):
     ) -> Response:
         """Call the first etcd, and repeat a write on the second."""
         self.mirror.leave_disk_space(method)
-        self.mirror.count_sent(method)
-        try:
-            response = super().call(method, request, response_type, timeout_s=timeout_s)
-        except ClientError as error:
-            if "grpc: received message larger" in str(error):  # before etcd counts it
-                self.mirror.count_sent(method, -1)
-            self.mirror.repeat(method, request, error)
-            raise
-        self.mirror.repeat(method, request, response)
+        with self.mirror.sending():
+            try:
+                response = super().call(
+                    method, request, response_type, timeout_s=timeout_s
+                )
+            except ClientError as error:
+                self.mirror.repeat(method, request, error)
+                raise
+            self.mirror.repeat(method, request, response)
         return response
 
     def _pipeline(
@@ -109,7 +109,7 @@ class MirroredCalls(EtcdCalls):
         """Stop etcd, and start it again with its data. All watchers end."""
         self.request_count += 1
         self.before_restart()
-        self.mirror.reset_counts()
+        self.mirror.forget_keys()
         self.stop_for_restart()
         self.mirror.run(EtcdCalls.stop_for_restart)
         # Start both together, because a startup renews the leases.

@@ -17,14 +17,7 @@ import pytest
 import miniet
 from miniet.client import ClientError, EtcdClient, watcher_of
 from miniet.common.units import KIB, MIB
-from miniet.pb.rpc_pb2 import (
-    AlarmRequest,
-    AlarmResponse,
-    PutRequest,
-    PutResponse,
-    RangeRequest,
-    TxnRequest,
-)
+from miniet.pb.rpc_pb2 import PutRequest, PutResponse, RangeRequest, TxnRequest
 from miniet.tools.comparison.summary import Summary
 from tests.integration.node.test_compare_memory import binary_of
 
@@ -478,10 +471,9 @@ def grant_leases(etcd):
         etcd.lease(600)
 
 
-def expire_leases(etcd):
+def revoke_leases(etcd):
     for _ in range(50):
-        etcd.lease(1)
-    etcd.advance(2)
+        etcd.revoke(etcd.lease(600))
 
 
 def send_oversized_requests(etcd):
@@ -505,7 +497,7 @@ def write_and_restart(etcd):
     ("release", "before"),
     [
         *((release, grant_leases) for release in ("3.4", "3.5", "3.6", "3.7")),
-        ("3.6", expire_leases),
+        ("3.6", revoke_leases),
         ("3.6", write_and_restart),
         ("3.6", write_and_crash),
         ("3.6", send_oversized_requests),
@@ -523,28 +515,44 @@ def test_one_write_of_another_client_is_noticed_after_any_own_requests(release, 
     assert other.heap_bytes is None
 
 
-def test_write_of_another_client_is_noticed_after_a_restart():
+@pytest.mark.parametrize("has_crashed", [False, True])
+def test_write_of_another_client_is_noticed_after_a_restart(has_crashed):
     def experiment(etcd):
         write_with_another_client(etcd)
+        if has_crashed:
+            etcd.member.kill()
         etcd.restart()
 
     assert "own client" in summary(on_etcd(experiment))
 
 
-def test_entries_that_only_the_first_etcd_has_need_not_be_writes_of_another_client():
+def test_write_of_another_client_is_noticed_after_only_the_first_etcd_restarted():
     def experiment(etcd):
-        etcd.put("key")
-        send_oversized_requests(etcd)
-        with EtcdClient(etcd.endpoint.address) as probe:
-            for _ in range(30):  # as a health check does; each adds a raft entry
-                probe.call("Maintenance/Alarm", AlarmRequest(), AlarmResponse)
-            probe.get("key")
+        grant_leases(etcd)
+        etcd.member.restart()
+        write_with_another_client(etcd)
+
+    assert "own client" in summary(on_etcd(experiment))
+
+
+def test_leases_that_expire_sooner_on_the_first_etcd_explain_only_their_own_entries():
+    def experiment(etcd):
+        leases = [etcd.lease(2) for _ in range(30)]
+        for lease in leases:
+            etcd.put(f"/nodes/{lease}", lease=lease)
+        while etcd.leases():
+            for lease in leases:
+                second_of(etcd).keep_alive(lease)
+        with EtcdClient(etcd.endpoint.address) as reader:
+            reader.txn(TxnRequest(success=[{"request_range": {"key": b"key"}}]))
+        assert etcd.revision() > second_of(etcd).revision()
         yield
-        etcd.restart()
-        etcd.put("key")
+        write_with_another_client(etcd)
         yield
 
-    assert "?" not in str(on_etcd(experiment))
+    own, other = (stage.etcd for stage in on_etcd(experiment).stages)
+    assert own.heap_bytes is not None
+    assert other.heap_bytes is None
 
 
 def test_experiment_with_its_own_client_gets_its_heap_from_the_first_etcd():
