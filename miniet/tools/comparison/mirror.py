@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from threading import Thread
+from time import monotonic
 from typing import Any, TypeVar
 
 from google.protobuf.empty_pb2 import Empty
@@ -67,7 +68,7 @@ class Mirror:
         self._sender = Thread(target=self._run_jobs, name="miniet-mirror", daemon=True)
         self._in_flight: list[None] = []  # a counter that threads can update
         self._extra_entries_max = 0  # raft entries that only the first may have
-        self._leases: set[int] = set()  # granted, and not revoked by a request
+        self._lease_deadlines: list[float] = []  # the earliest expiry of each grant
         self._key_hashes: set[int] = set()
         self.key_lengths: Counter[int] = Counter()
         self.failure = "" if self._second else f"did not start ({second})"
@@ -152,11 +153,9 @@ class Mirror:
                 success=[{"request_delete_range": {"key": b"never deleted"}}],
             )
             method, outcome = "KV/Txn", pb.TxnResponse()
-        elif not isinstance(outcome, ClientError):
-            if isinstance(request, pb.LeaseGrantRequest):
-                self._leases.add(outcome.ID)
-            elif isinstance(request, pb.LeaseRevokeRequest):
-                self._leases.discard(request.ID)
+        elif name == "LeaseGrant" and not isinstance(outcome, ClientError):
+            # Subtract a second, because the TTL began before the response arrived.
+            self._lease_deadlines.append(monotonic() + outcome.TTL - 1)
         self._jobs.put(partial(self._repeat_now, method, request, outcome))
         if self._jobs.qsize() > _BACKLOG_MAX:
             self.wait()
@@ -188,12 +187,12 @@ class Mirror:
         second = self.run(EtcdCalls.status)
         if second is None or self._second is None:
             return
+        # A lease can expire sooner on the first etcd, even while it is being revoked.
+        now = monotonic()
+        ahead_max += sum(each <= now for each in self._lease_deadlines)
         missed = first.raftIndex - second.raftIndex - ahead_max
         if first.header.revision <= second.header.revision:
             missed -= _OWN_ENTRIES_MAX
-        if missed > 0:  # each expired lease may have been revoked sooner on the first
-            self._first.revision()  # a read waits until those entries are applied
-            missed -= len(self._leases.difference(self._first.leases()))
         to_first, to_second = (
             connection_count([each.member.port]) or 0
             for each in (self._first, self._second)

@@ -535,14 +535,18 @@ def test_write_of_another_client_is_noticed_after_only_the_first_etcd_restarted(
     assert "own client" in summary(on_etcd(experiment))
 
 
+def expire_only_on_the_first_etcd(etcd, leases):
+    while etcd.leases():
+        for lease in leases:
+            second_of(etcd).keep_alive(lease)
+
+
 def test_leases_that_expire_sooner_on_the_first_etcd_explain_only_their_own_entries():
     def experiment(etcd):
         leases = [etcd.lease(2) for _ in range(30)]
         for lease in leases:
             etcd.put(f"/nodes/{lease}", lease=lease)
-        while etcd.leases():
-            for lease in leases:
-                second_of(etcd).keep_alive(lease)
+        expire_only_on_the_first_etcd(etcd, leases)
         with EtcdClient(etcd.endpoint.address) as reader:
             reader.txn(TxnRequest(success=[{"request_range": {"key": b"key"}}]))
         assert etcd.revision() > second_of(etcd).revision()
@@ -553,6 +557,18 @@ def test_leases_that_expire_sooner_on_the_first_etcd_explain_only_their_own_entr
     own, other = (stage.etcd for stage in on_etcd(experiment).stages)
     assert own.heap_bytes is not None
     assert other.heap_bytes is None
+
+
+def test_lease_that_expired_only_on_the_first_etcd_may_be_revoked_and_granted_again():
+    def experiment(etcd):
+        leases = [etcd.lease(2) for _ in range(30)]
+        expire_only_on_the_first_etcd(etcd, leases)
+        for lease in leases:
+            with pytest.raises(ClientError, match="not found"):
+                etcd.revoke(lease)
+            etcd.grant(600, lease=lease)
+
+    assert "?" not in str(on_etcd(experiment))
 
 
 def test_experiment_with_its_own_client_gets_its_heap_from_the_first_etcd():
