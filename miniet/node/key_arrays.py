@@ -48,8 +48,9 @@ class KeyArrays:
     Keys leave the index only in a compaction, which rewrites the rows. So the rows stay
     in the index's order, and one walk matches them with their entries.
 
-    The rows are in an anonymous memory map, and its `tell()` is their end. On Python's
-    heap, a tracemalloc snapshot would show them as memory that a compaction has added.
+    The rows are stored in an anonymous memory map, which tracemalloc does not trace.
+    Otherwise a snapshot would show them as memory that a compaction has added. The
+    map's file position marks the end of the last row.
     """
 
     def __init__(self, go: Go) -> None:
@@ -117,8 +118,13 @@ class KeyArrays:
             yield self._new_bytes(length)
 
     def _cut(self, entry: KeyIndex, row: bytes, dropped: int, cut: int) -> bytes:
-        """Drop the `dropped` oldest generations, and `cut` revisions of the next."""
-        # The entry itself holds the newest generation.
+        """Return a key's row after a compaction.
+
+        Args:
+            dropped: how many whole generations the compaction removes.
+            cut: how many revisions it removes from the oldest remaining generation.
+        """
+        # A KeyIndex stores its newest generation inline, and older ones in `closed`.
         generations: list[Generation | KeyIndex] = [*(entry.closed or ()), entry]
         length = packed.count(generations[0].revisions)
         grown = self._grown(row, length, len(generations))

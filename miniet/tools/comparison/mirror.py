@@ -119,19 +119,29 @@ class Mirror:
                 self._give_up("was stopped because the disk was nearly full")
 
     @contextmanager
-    def sending(self) -> Iterator[None]:
-        """Wrap a call to the first etcd and its `repeat`, while the first is ahead."""
+    def sending(self) -> Iterator[float]:
+        """Count a call as in flight, and yield the monotonic time at which it starts.
+
+        Send the call to the first etcd and pass it to `repeat` inside this block.
+        """
         self._in_flight.append(None)
         try:
-            yield
+            yield monotonic()
         except KeyboardInterrupt:  # the experiment may catch it, and continue
             self._extra_entries_max += 1
             raise
         finally:
             self._in_flight.pop()
 
-    def repeat(self, method: str, request: Message, outcome: Any) -> None:
-        """Repeat a request if it is a write, given the first's response or error."""
+    def repeat(
+        self, method: str, request: Message, outcome: Any, sent_s: float
+    ) -> None:
+        """Repeat a request on the second etcd, if it is a write.
+
+        Args:
+            outcome: the first etcd's response or error.
+            sent_s: the time that `sending` yielded for this request.
+        """
         name = method.rpartition("/")[2]
         if self.failure or name in _READS:
             return
@@ -154,8 +164,7 @@ class Mirror:
             )
             method, outcome = "KV/Txn", pb.TxnResponse()
         elif name == "LeaseGrant" and not isinstance(outcome, ClientError):
-            # Subtract a second, because the TTL began before the response arrived.
-            self._lease_deadlines.append(monotonic() + outcome.TTL - 1)
+            self._lease_deadlines.append(sent_s + outcome.TTL)
         self._jobs.put(partial(self._repeat_now, method, request, outcome))
         if self._jobs.qsize() > _BACKLOG_MAX:
             self.wait()
@@ -172,22 +181,27 @@ class Mirror:
                 self.key_lengths[len(key)] += 1
 
     def forget_keys(self) -> None:
-        """Prepare for a restart, after which no request holds a key's bytes."""
+        """Clear `key_lengths` before a restart.
+
+        A restarted etcd loads its keys from the backend. Its heap profile then shows
+        them as keyIndex, so they no longer need to be separated from values.
+        """
         self.wait()
         self._key_hashes.clear()
         self.key_lengths.clear()
 
     def check(self) -> None:
         """Give up if the first etcd has had another client, which is not mirrored."""
-        # Other threads may be writing. Read the first etcd's status, then the calls in
-        # flight, then the second etcd's status. In any other order, one of these writes
-        # could be missed, and mistaken for another client's.
+        # A write by one of the experiment's threads reaches the first etcd, stays in
+        # flight, and then reaches the second etcd. Read the three in that order, so
+        # that such a write is never mistaken for another client's.
         first = self._first.status()
         ahead_max = len(self._in_flight) + self._extra_entries_max
         second = self.run(EtcdCalls.status)
         if second is None or self._second is None:
             return
-        # A lease can expire sooner on the first etcd, even while it is being revoked.
+        # Each etcd expires leases on its own timer, and logs an entry for each expiry.
+        # So the first etcd can have one extra entry per lease whose TTL has passed.
         now = monotonic()
         ahead_max += sum(each <= now for each in self._lease_deadlines)
         missed = first.raftIndex - second.raftIndex - ahead_max

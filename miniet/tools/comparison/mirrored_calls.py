@@ -53,15 +53,15 @@ class MirroredCalls(EtcdCalls):
     ) -> Response:
         """Call the first etcd, and repeat a write on the second."""
         self.mirror.leave_disk_space(method)
-        with self.mirror.sending():
+        with self.mirror.sending() as sent_s:
             try:
                 response = super().call(
                     method, request, response_type, timeout_s=timeout_s
                 )
             except ClientError as error:
-                self.mirror.repeat(method, request, error)
+                self.mirror.repeat(method, request, error, sent_s)
                 raise
-            self.mirror.repeat(method, request, response)
+            self.mirror.repeat(method, request, response, sent_s)
         return response
 
     def _pipeline(

@@ -169,8 +169,8 @@ def _mirror_notes(meter: EtcdMeter, failure: str, last: EtcdReading) -> Iterator
             f"The second etcd {failure}, so the heap was measured on the first; that "
             "forces garbage collections, which can lower the RSS of later stages."
         )
-        if OTHER not in last.sizes:
-            yield "Its heap profile is off, so the rows with ? are unknown."
+    if last.heap_bytes is not None and OTHER not in last.sizes:
+        yield "etcd's heap profile is off, so the rows with ? are unknown."
 
 
 def _excess_note(stages: Iterable[Stage]) -> Iterator[str]:
@@ -227,7 +227,8 @@ def _start_etcds(binary: str, flags: list[str], stack: ExitStack) -> MirroredCal
     quota_flag = "--quota-backend-bytes"
     flags = [f"{quota_flag}={_QUOTA_BYTES}", *flags]
     first = start(flags, {})
-    # Go uses the last value of an option. The user's rate wins, unless it is 0 (off).
+    # Put the user's GODEBUG last, so that its memprofilerate overrides the default.
+    # Leave out a rate of 0, which would turn the heap profile off.
     given = os.environ.get("GODEBUG", "").split(",")
     kept = (each for each in given if each not in ("", "memprofilerate=0"))
     options = [f"memprofilerate={SAMPLING_RATE}", *kept]

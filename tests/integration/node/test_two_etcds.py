@@ -6,6 +6,7 @@ import re
 import socket
 import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
@@ -18,6 +19,8 @@ import miniet
 from miniet.client import ClientError, EtcdClient, watcher_of
 from miniet.common.units import KIB, MIB
 from miniet.pb.rpc_pb2 import PutRequest, PutResponse, RangeRequest, TxnRequest
+from miniet.tools.comparison.etcd_calls import EtcdCalls
+from miniet.tools.comparison.mirrored_calls import MirroredCalls
 from miniet.tools.comparison.summary import Summary
 from tests.integration.node.test_compare_memory import binary_of
 
@@ -145,6 +148,13 @@ def test_heap_is_measured_even_if_godebug_turns_profiling_off(
         assert "profile is off, so the rows with ? are unknown" in summary(result)
     else:
         assert mib(result, "raft log") == pytest.approx([20], abs=1)
+
+
+def test_unknown_rows_get_a_note_if_the_second_etcd_has_no_profile(monkeypatch):
+    monkeypatch.setenv("GODEBUG", "memprofilerate=00")
+    result = on_etcd(lambda etcd: etcd.put("key", bytes(MIB)))
+    assert result.stages[0].etcd.heap_bytes > MIB
+    assert "profile is off, so the rows with ? are unknown" in summary(result)
 
 
 def test_users_finer_sampling_rate_applies_and_an_idle_watcher_is_small(monkeypatch):
@@ -568,6 +578,24 @@ def test_lease_that_expired_only_on_the_first_etcd_may_be_revoked_and_granted_ag
                 etcd.revoke(lease)
             etcd.grant(600, lease=lease)
 
+    assert "?" not in str(on_etcd(experiment))
+
+
+def test_leases_may_expire_before_the_responses_to_their_grants_arrive(monkeypatch):
+    def call_slowly(client, method, *arguments, **options):
+        response = call(client, method, *arguments, **options)
+        if method.endswith("LeaseGrant") and isinstance(client, MirroredCalls):
+            while client._has_lease(response.ID):
+                time.sleep(0.05)
+            all_expired.wait(60)
+        return response
+
+    def experiment(etcd):
+        with ThreadPoolExecutor(20) as pool:
+            list(pool.map(etcd.lease, [2] * 20))
+
+    call, all_expired = EtcdCalls.call, threading.Barrier(20)
+    monkeypatch.setattr(EtcdCalls, "call", call_slowly)
     assert "?" not in str(on_etcd(experiment))
 
 
