@@ -87,6 +87,9 @@ def stalled_watcher(client, measure):
 def large_range(client, measure):
     for n in range(40):
         client.put(f"/large/{n}", bytes(MIB // 2))
+    # The backend buffers puts while a commit runs, and they must not count toward the
+    # baseline. Reading a stored value waits for the commit.
+    client.get("/large/39")
     with measure():
         assert len(client.range("/large/", prefix=True).kvs) == 40
     return Component.SERVER
