@@ -48,9 +48,7 @@ def large_values(client, measure):
     with measure():
         for n, size in enumerate(sizes):
             client.put(f"/large/{n % 3}", bytes(size))
-            # The backend buffers puts while a commit runs, so a slow commit would raise
-            # the peak of one run only. A read waits for the commit.
-            client.get("small")
+            wait_for_commit(client, "small")
     return Component.RAFT
 
 
@@ -71,9 +69,10 @@ def compaction(client, measure):
 def leases(client, measure):
     with measure():
         ids = client.grant_all(600, range(1, 301))
-        client.attach_all(
-            (id, [(b"/locks/%d/%d" % (id, n), b"") for n in range(15)]) for id in ids
-        )
+        for id in ids:
+            keys = (b"/locks/%d/%d" % (id, n) for n in range(15))
+            client.put_together(((key, b"") for key in keys), lease=id)
+            wait_for_commit(client, "/locks/1/0")
     return Component.MVCC
 
 
@@ -81,15 +80,14 @@ def stalled_watcher(client, measure):
     with client.watch("hot"), measure():
         for _ in range(200):
             client.put("hot", bytes(50 * KIB))
+            wait_for_commit(client, "hot")
     return Component.RAFT
 
 
 def large_range(client, measure):
     for n in range(40):
         client.put(f"/large/{n}", bytes(MIB // 2))
-    # The backend buffers puts while a commit runs, and they must not count toward the
-    # baseline. Reading a stored value waits for the commit.
-    client.get("/large/39")
+    wait_for_commit(client, "/large/0")
     with measure():
         assert len(client.range("/large/", prefix=True).kvs) == 40
     return Component.SERVER
@@ -99,6 +97,16 @@ def put_keys(client, count, lease=0):
     for first in range(0, count, 100):
         keys = (b"/pods/ns-%d/pod-%d" % (n % 7, n) for n in range(first, first + 100))
         client.put_together(((key, b"v") for key in keys), lease=lease)
+        wait_for_commit(client, "/pods/ns-0/pod-0")
+
+
+def wait_for_commit(client, stored_key):
+    """Read a stored value, which waits for the backend's running commit.
+
+    The backend buffers puts on the heap during a commit. Without this wait, a slow
+    commit raises the baseline, growth or peak of only one of the two compared runs.
+    """
+    assert client.get(stored_key) is not None
 
 
 def plain_tracemalloc(workload, data_dir):
