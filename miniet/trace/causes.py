@@ -72,13 +72,17 @@ class Causes:
             "connection": self._connections(),
         }
 
+    def amount(self, row: str) -> str:
+        """Return how far a row of the table rose; the size is rough if estimated."""
+        rise_bytes = self._result.rises[row]
+        if self._result.is_estimated_maximum(row):
+            return f"about {rough_size(rise_bytes)}"
+        return size(rise_bytes)
+
     def raft_log(self) -> str:
         """Describe the raft log's growth, the keys that caused it, and its bound."""
         result, usage = self._result, self._usage
-        rise_bytes = result.rises[_RAFT]
-        amount = size(rise_bytes)
-        if result.is_estimated_maximum(_RAFT):
-            amount = f"about {rough_size(rise_bytes)}"
+        rise_bytes, amount = result.rises[_RAFT], self.amount(_RAFT)
         is_truncated = result.event_count(TRUNCATION) > 0
         if is_truncated:
             held = max(usage.logged, usage.logged_at_peak, key=_total)

@@ -1,7 +1,7 @@
 """The summary of a trace: what frees its memory, and how much etcd would grow.
 
 A component's growth is attributed to a cause only if that cause accounts for at least
-half of it.
+half of it. The component that grew most gets a sentence even without such a cause.
 """
 
 from collections.abc import Iterator
@@ -32,6 +32,12 @@ _LEADS = {
     "old events": Causes.history,
     OPEN_STREAMS: Causes.open_calls,
 }
+_FREED_WHEN = {
+    Component.MVCC: "a compaction removes old revisions and deleted keys",
+    Component.WATCH: "clients read their events, or cancel their watchers",
+    Component.ENGINE: "the requests in progress end, and auth tokens expire",
+    Component.SERVER: "clients read their responses and watch events, or disconnect",
+}
 _DELETED_KEY_BYTES, _WAITER_BYTES = KIB, 64 * KIB
 """etcd's rough memory per deleted key (`_DELETED_KEY_BYTES`), and per waiting lock or
 election call (`_WAITER_BYTES`), in releases 3.4 to 3.7. The estimate of etcd's growth
@@ -61,15 +67,20 @@ def _heap(result: Result, costliest: str) -> Iterator[tuple[int, str]]:
     """Yield (bytes, text) for the causes of large growth, and other notable causes."""
     causes, rises = Causes(result), result.rises
     found = causes.all()
+    largest = max(Component, key=lambda component: rises[component.label])
     for component in Component:
         row = component.label
-        # Skip the keyIndex, because `_store` already reports on keys and revisions.
-        if rises[row] >= NOTICED_BYTES and component is not Component.MVCC:
-            cause = max(found, key=lambda cause: cause.rows.get(row, 0))
-            if 2 * cause.rows.get(row, 0) >= rises[row]:
-                yield rises[row], cause.text
-            elif component is Component.RAFT:
-                yield rises[row], causes.raft_log()
+        if rises[row] < NOTICED_BYTES:
+            continue
+        cause = max(found, key=lambda cause: cause.rows.get(row, 0))
+        if 2 * cause.rows.get(row, 0) >= rises[row]:
+            yield rises[row], cause.text
+        elif component is Component.RAFT:
+            yield rises[row], causes.raft_log()
+        elif component is largest:
+            grown = f'The row "{row}" grew by up to {causes.amount(row)}.'
+            when = _FREED_WHEN.get(component, "the requests in progress end")
+            yield rises[row], f"{grown} Such memory is freed when {when}."
     lead = _LEADS[costliest](causes) if costliest in _LEADS else None
     for cause in found:
         if cause.is_notable or cause == lead:

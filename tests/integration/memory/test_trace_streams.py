@@ -10,7 +10,7 @@ import pytest
 import miniet
 from miniet.common.units import KIB
 from miniet.memory.open_calls import OPEN_CALLS
-from miniet.pb.rpc_pb2 import LeaseKeepAliveRequest, RangeRequest
+from miniet.pb.rpc_pb2 import LeaseKeepAliveRequest, RangeRequest, WatchRequest
 from miniet.pb.v3election_pb2 import CampaignRequest, LeaderRequest
 from tests.integration.memory.key_loads import table_of, value_of
 from tests.integration.memory.trace_clock import measured_peaks
@@ -148,6 +148,32 @@ def test_watch_streams_without_watchers_are_reported():
     summary = summary_of(trace)
     assert summary.startswith("Up to 900 Watch calls, most of them without a watcher,")
     assert "0 watchers" not in summary
+
+
+@pytest.mark.parametrize(("count", "is_reported"), [(100, True), (10, False)])
+def test_unread_watch_streams_get_a_sentence_from_two_mib(count, is_reported):
+    has_ended = Event()
+
+    def send():
+        yield WatchRequest(create_request={"key": b"/g"}).SerializeToString()
+        has_ended.wait()
+
+    # Without gRPC's probe, a stream's window stays at 64 KiB, as in a Go client.
+    options = [("grpc.http2.bdp_probe", 0)]
+    with (
+        miniet.Server() as etcd,
+        grpc.insecure_channel(etcd.endpoint, options) as channel,
+    ):
+        with etcd.trace_memory() as trace:
+            watch, streams = channel.stream_stream("/etcdserverpb.Watch/Watch"), []
+            for _ in range(count):
+                streams.append(watch(send()))
+                next(streams[-1])  # only the confirmation
+                for _ in range(2):
+                    etcd.client().put("/g", bytes(3000))
+        has_ended.set()
+    sentence = r'^The row "connections, requests" grew by up to .*? MiB. Such .* watch'
+    assert bool(re.search(sentence, summary_of(trace))) == is_reported
 
 
 def test_etcd_estimate_is_a_lower_bound_while_many_campaign_calls_wait():
