@@ -16,14 +16,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
 from miniet.common.commands import Etcdctl, command
-from miniet.common.units import MIB, counted, format_seconds
+from miniet.common.units import MIB, counted, duration, format_seconds
 from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.finding import How, Step, by_hand, run, run_at_server
 from miniet.diagnosis.doctor.retention import (
-    HOUR_S,
+    SHORTEST_S,
     chosen_retention_s,
     fitting_retention,
-    outgrows_revision_mode,
 )
 from miniet.diagnosis.doctor.setting_forms import Settings, setting_steps
 from miniet.diagnosis.evidence import etcd_flags
@@ -49,7 +48,9 @@ class Change:
     text: str
     settings: Settings = field(default_factory=dict)
     reason: str = ""
-    """Sentences for the finding's evidence, which the user reads before any step."""
+    """A sentence for the finding's evidence, which the user reads before any step."""
+    warning: Step | None = None
+    """What to do first, because the change alone may not be enough."""
 
 
 def backup(case: Case, member: Member | None = None) -> list[Step]:
@@ -88,31 +89,38 @@ def compact(case: Case, revision: int | None = None) -> list[Step]:
 
 
 def regular_compaction(
-    case: Case, quota_bytes: int = 0, *, has_filled: bool = False
-) -> Change | None:
-    """Return the change that keeps history short; None if Kubernetes already does.
+    case: Case,
+    quota_bytes: int = 0,
+    *,
+    has_filled: bool = False,
+    may_be_live: bool = False,
+) -> Change:
+    """Return the change that keeps history short; it is empty if none is needed.
 
     Args:
         quota_bytes: the quota that the history must fit into; 0 if it is unknown.
         has_filled: whether the backend has reached its quota, or is close to it.
+        may_be_live: whether live keys may be what fills the backend.
     """
-    facts = case.facts
+    facts, floor = case.facts, duration(SHORTEST_S)
     retention = facts.setting("auto-compaction-retention")
     counts_revisions = facts.setting("auto-compaction-mode") == "revision"
-    fitting = fitting_retention(case, quota_bytes)
-    is_shorter = fitting.seconds < chosen_retention_s(case)
-    advised = format_seconds(min(fitting.seconds, HOUR_S))
+    fitting = fitting_retention(case, quota_bytes, may_be_live=may_be_live)
+    chosen_s = chosen_retention_s(case)
+    change = Change("", reason=fitting.forecast, warning=fitting.warning)
+    remedy = "write less or raise the quota" if has_filled else "write less"
+    last_resort = f" If that is still too much, {remedy}."
     if case.evidence.context.kubernetes:
         check = (
-            "kube-apiserver should compact every 5 minutes: check its "
+            f"kube-apiserver should compact every {floor}: check its "
             "--etcd-compaction-interval."
         )
-        return None if facts.compacts_regularly else Change(check)
+        return change if facts.compacts_regularly else replace(change, text=check)
     if retention in ("", "0", "0s"):
         if facts.compacts_regularly:
-            return Change("To keep less history, make the client compact sooner.")
-        minutes = counted(round(fitting.seconds / 60), "minute")
-        age = minutes if fitting.seconds < HOUR_S else "an hour"
+            sooner = f"If over {floor} of it remain, compact sooner, but keep {floor}."
+            return Change(f"History is compacted regularly. {sooner}{last_resort}")
+        age = duration(fitting.seconds)
         why = f"From now on, let etcd discard revisions that are older than {age}."
         written = etcd_flags.Settings.of_configuration(case.evidence.configuration)
         if etcd_flags.lacks_compaction_mode(written, case.release):
@@ -120,37 +128,50 @@ def regular_compaction(
                 f"etcd {case.release.line} ignores the retention in its config file, "
                 f"because the file has no auto-compaction-mode. {why}"
             )
+        elif not retention:
+            why += " If a shorter retention is already set, keep it."
     elif counts_revisions and not retention.isdecimal():
         why = (
             f"In revision mode, etcd reads auto-compaction-retention={retention} as "
             "billions of revisions and never compacts."
         )
-        advised = advised if is_shorter else retention
-    elif counts_revisions and outgrows_revision_mode(case, quota_bytes):
-        why = "In revision mode, etcd compacts only every 5 minutes."
     else:
-        kept = retention
-        if retention.isdecimal():
-            kept = counted(int(retention), "revision" if counts_revisions else "hour")
-        advice = "To keep less, lower auto-compaction-retention"
-        advice += f" to {advised}." if is_shorter else "."
-        reason = "" if counts_revisions else fitting.reason
-        return Change(f"etcd keeps {kept} of history. {advice}", reason=reason)
-    # Set the mode too: in revision mode, etcd reads 1h as 3.6e12 revisions.
-    flags = {"auto-compaction-mode": "periodic", "auto-compaction-retention": advised}
-    if has_filled and fitting.fits:
+        kept = duration(chosen_s) if chosen_s else retention
+        if counts_revisions:
+            kept = counted(int(retention), "revision")
+        advice = _shorten(chosen_s, fitting.seconds)
+        advice += "" if fitting.warning else last_resort
+        return replace(change, text=advice and f"etcd keeps {kept} of history.{advice}")
+    if has_filled and not fitting.warning:
         # The advised retention may still be too long: data files show no write rate,
         # and idle time lowers the mean. So tell the user what to check.
+        shorter = f"keep as little as {floor}, " * (fitting.seconds > SHORTEST_S)
         why += (
-            " History then spans up to twice the retention, which must fit the quota."
+            " History then spans up to twice the retention, which must fit the quota. "
+            f"If it does not, {shorter}{remedy}."
         )
-    return Change(why, flags, fitting.reason)
+    # Set the mode too: in revision mode, etcd reads 1h as 3.6e12 revisions.
+    value = format_seconds(fitting.seconds)
+    flags = {"auto-compaction-mode": "periodic", "auto-compaction-retention": value}
+    return replace(change, text=why, settings=flags)
+
+
+def _shorten(chosen_s: float, fitting_s: float) -> str:
+    """Return how to lower a retention that is set; `chosen_s` is 0 if not a time."""
+    lower, floor = "lower auto-compaction-retention", duration(SHORTEST_S)
+    if not chosen_s:
+        return f" If that is over {floor} of writes, {lower}, but keep {floor}."
+    if fitting_s < chosen_s:
+        return f" To keep less, {lower} to {format_seconds(fitting_s)}."
+    is_short = chosen_s <= SHORTEST_S
+    return "" if is_short else f" To keep less, {lower}, but keep at least {floor}."
 
 
 def apply(case: Case, *changes: Change | None) -> list[Step]:
     """Return the steps that make all changes with a single restart at the end."""
     given = [change for change in changes if change]
-    advice = [by_hand(change.text) for change in given if not change.settings]
+    advice = [each.warning for each in given if each.warning]
+    advice += [by_hand(each.text) for each in given if each.text and not each.settings]
     settings = {name: v for change in given for name, v in change.settings.items()}
     if not settings:
         return advice

@@ -8,7 +8,7 @@ from math import ceil, inf
 
 from miniet.common.units import MIB, duration, parse_seconds, rough_size, size
 from miniet.diagnosis.doctor.case import Case
-from miniet.diagnosis.doctor.finding import Finding
+from miniet.diagnosis.doctor.finding import Finding, How, Step
 from miniet.diagnosis.doctor.rates import BURST_FACTOR
 from miniet.diagnosis.doctor.thresholds import (
     JUST_RESTARTED_S,
@@ -24,12 +24,12 @@ from miniet.releases import QUOTA_BYTES
 
 HOUR_S = 3600
 APISERVER_INTERVAL_S = 300
-_REVISION_MODE_INTERVAL_S = 300
+SHORTEST_S = APISERVER_INTERVAL_S
+"""The shortest retention to advise. A scrape does not show whether Kubernetes uses the
+member, and with less history its paged lists can fail."""
 QUOTA_BYTES_MAX = 8 << 30
 """The largest quota that etcd's documentation recommends."""
-_RETENTIONS_S = (HOUR_S, 1800, 900, 600, 300, 120, 60)
-"""The retentions to advise. With less than a minute, a watcher could not resume after
-an ordinary restart."""
+_RETENTIONS_S = (HOUR_S, 1800, 900, 600, SHORTEST_S)
 _MEASURED_SHARE = 0.1
 """Even a few writes show the write rate, if they take this share of the quota."""
 _SERVED_SHARE = 0.25
@@ -37,10 +37,9 @@ _SERVED_SHARE = 0.25
 _SETTING = re.compile(r"compaction.?retention\W+(\d[\w.]*)", re.IGNORECASE)
 """Matches the retention in a flag, an environment variable or a config file."""
 _AT_MEAN_RATE = "If writes continue at their mean rate since startup"
-_AFTER_NOSPACE = " The real rate can be higher, because NOSPACE stops writes."
-_FORECAST = re.compile(rf"{_AT_MEAN_RATE}.* the quota of (\S+ \w+).* keeps (.*), so ")
-"""Matches the note that history may fill the quota. It captures the quota's size, and
-how long etcd keeps history."""
+_IF_OVERWRITING = "If clients keep overwriting keys at the mean rate since startup"
+_MEASURED = re.compile(r"measured over [^)]*|room for .*? of history")
+"""Matches the parts of a forecast that depend on the measured rate."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,10 +47,11 @@ class Retention:
     """The retention to advise."""
 
     seconds: float
-    reason: str = ""
-    """Sentences on the write rate, if the usual or chosen retention is too long."""
-    fits: bool = True
-    """False if even `seconds`, the shortest retention to advise, is too long."""
+    forecast: str = ""
+    """A sentence on how much history fits, if the usual or chosen retention is too
+    long. It is empty unless the evidence shows that history is what grows."""
+    warning: Step | None = None
+    """What else to do, if even `seconds` may be too long."""
 
 
 def retention_s(case: Case) -> float | None:
@@ -79,36 +79,23 @@ def advised_retention_s(case: Case, findings: Sequence[Finding]) -> float | None
 
 
 def warns_of_quota(finding: Finding) -> bool:
-    """Return whether a finding states how soon history fills the quota."""
-    return any(_AT_MEAN_RATE in text for text in finding.evidence)
+    """Return whether a finding warns that history may fill the quota."""
+    texts = (*finding.evidence, *(step.precondition for step in finding.steps))
+    return any(_AT_MEAN_RATE in text or _IF_OVERWRITING in text for text in texts)
 
 
-def is_growth_note(note: str) -> bool:
-    """Return whether a note forecasts the growth of the history."""
-    return note.startswith(_AT_MEAN_RATE)
+def common_forecast(note: str, cluster_notes: Sequence[str]) -> str:
+    """Return the cluster's first note that equals `note`, apart from the write rate.
 
-
-def best_forecast(note: str, cluster_notes: Sequence[str]) -> str:
-    """Replace a note that history may fill the quota with the cluster's best such note.
-
-    All members apply the same writes, so one note is enough for those with the same
-    quota and retention. The best note is one that states how soon the quota fills. Any
-    other kind of note is returned unchanged.
+    All members apply the same writes, so one forecast serves those with equal settings.
     """
-
-    def settings(text: str) -> tuple[str, ...]:
-        return found.groups() if (found := _FORECAST.match(text)) else ()
-
-    if not settings(note):
-        return note
-    alike = [each for each in cluster_notes if settings(each) == settings(note)]
-    return next((each for each in alike if "(measured over" in each), alike[0])
+    alike = _MEASURED.sub("", note)
+    return next(each for each in cluster_notes if _MEASURED.sub("", each) == alike)
 
 
 def retention_rank(finding: Finding) -> tuple[bool, float]:
     """Return a sort key that puts quota warnings first, shortest retention first."""
-    warns = warns_of_quota(finding)
-    return (False, _retention_in(finding) or inf) if warns else (True, inf)
+    return not warns_of_quota(finding), _retention_in(finding) or HOUR_S
 
 
 def _retention_in(finding: Finding) -> float | None:
@@ -118,70 +105,79 @@ def _retention_in(finding: Finding) -> float | None:
     return None
 
 
-def fitting_retention(case: Case, quota_bytes: int) -> Retention:
+def fitting_retention(
+    case: Case, quota_bytes: int, *, may_be_live: bool = False
+) -> Retention:
     """Return the longest retention whose history fits into the quota.
 
-    It is at most the retention that the user has set, or an hour if there is none. If
-    the write rate is unknown, the result is that maximum.
+    It is at most the present retention, or an hour if there is none. If the write rate
+    is unknown, the result is that maximum.
 
     Args:
         quota_bytes: not positive if the quota is unknown or disabled.
+        may_be_live: whether live keys may be what fills the backend. The steps then
+            advise a larger quota of their own, so the warning does not name one.
     """
     facts, rate = case.facts, _history_bytes_per_s(case)
-    chosen_s = chosen_retention_s(case)
-    longest = chosen_s or HOUR_S
-    candidates = [longest, *(each for each in _RETENTIONS_S if each < longest)]
-    room_bytes = _room_bytes(case, quota_bytes)
+    is_kubernetes = case.evidence.context.kubernetes
+    present_s = APISERVER_INTERVAL_S if is_kubernetes else chosen_retention_s(case)
+    longest = present_s or HOUR_S
+    if quota_bytes <= 0 or not _knows_rate(case, quota_bytes):
+        return Retention(longest)
 
     def history_bytes(retention: float) -> float:
         # Allow for bursts only in a retention that the doctor chooses.
-        factor = 1 if retention == chosen_s else BURST_FACTOR
+        factor = 1 if retention == present_s else BURST_FACTOR
         return factor * rate * kept_s(case, retention)
 
-    if not _knows_rate(case, quota_bytes) or history_bytes(longest) <= room_bytes:
-        return Retention(longest)
-    reason = f"{_filling(case, quota_bytes)}."
-    caveat = _AFTER_NOSPACE if _is_full(case) else ""
-    for seconds in candidates:
-        if history_bytes(seconds) <= room_bytes:
-            return Retention(seconds, reason + caveat)
-    shortest, remedy = candidates[-1], "write less"
-    used_bytes = facts.live_data_bytes + history_bytes(shortest)
-    needed = ceil(used_bytes / QUOTA_SHARE / MIB) * MIB
-    if needed <= QUOTA_BYTES_MAX:
-        remedy += (
-            f", or set quota-backend-bytes to at least {needed} ({needed // MIB} MiB), "
-            "which needs more memory"
-        )
-    is_sure = facts.live_data_bytes + rate * kept_s(case, shortest) > quota_bytes
-    reason += (
-        f" At that rate, even a retention of {duration(shortest)} is not safe: "
-        f"NOSPACE {'will' if is_sure else 'can'} follow unless you also {remedy}."
-    )
-    return Retention(shortest, reason + caveat, fits=False)
-
-
-def outgrows_revision_mode(case: Case, quota_bytes: int) -> bool:
-    """Return whether five minutes of writes take too much of the quota.
-
-    With --auto-compaction-mode=revision, etcd compacts only every five minutes. So no
-    number of retained revisions is then safe.
-    """
-    history = _history_bytes_per_s(case) * _REVISION_MODE_INTERVAL_S
-    return _knows_rate(case, quota_bytes) and history > _room_bytes(case, quota_bytes)
-
-
-def _room_bytes(case: Case, quota_bytes: int) -> float:
-    """Return how much history the backend can safely hold."""
     # The steps raise the quota if the live keys take more than `ROOMY_SHARE` of it.
-    live_bytes = min(case.facts.live_data_bytes, ROOMY_SHARE * quota_bytes)
-    return QUOTA_SHARE * quota_bytes - live_bytes
+    live_bytes = min(facts.live_data_bytes, ROOMY_SHARE * quota_bytes)
+    room_bytes = QUOTA_SHARE * quota_bytes - live_bytes
+    if history_bytes(longest) <= room_bytes:
+        return Retention(longest)
+    is_shown = _shows_growth(case) and not may_be_live
+    forecast = _forecast(case, quota_bytes) if is_shown else ""
+    for seconds in _RETENTIONS_S:
+        if seconds < longest and history_bytes(seconds) <= room_bytes:
+            return Retention(seconds, forecast)
+    shortest = min(longest, SHORTEST_S)
+    needed_bytes = (facts.live_data_bytes + history_bytes(shortest)) / QUOTA_SHARE
+    remedy = "write less, or raise the quota, which needs more memory"
+    if is_shown and needed_bytes > QUOTA_BYTES_MAX:
+        remedy = "write less: even the largest recommended quota is too small"
+    elif is_shown:
+        mib = ceil(needed_bytes / MIB)
+        setting = f"quota-backend-bytes of at least {mib * MIB} ({mib} MiB)"
+        remedy += f". To raise it, restart each member with {setting}"
+    quota = "the raised quota" if quota_bytes > _quota_bytes(case) > 0 else "the quota"
+    risk = f"{_IF_OVERWRITING}, even a retention of {duration(shortest)} may not fit"
+    warning = Step(
+        How.BY_HAND, f"In that case, {remedy}.", precondition=f"{risk} {quota}."
+    )
+    return Retention(shortest, forecast, warning)
+
+
+def _shows_growth(case: Case) -> bool:
+    """Return whether the evidence tells the history's growth from that of live keys.
+
+    Counts alone do not: small heartbeats can outnumber the puts of large new keys.
+    """
+    facts, counts = case.facts, case.facts.counts
+    if facts.has_key_sizes and not facts.is_restarted:
+        return True
+    # Bytes that were put, and cannot be live, have become history.
+    live_bytes_max = counts.backend_in_use_bytes
+    if facts.has_key_sizes:
+        live_bytes_max = facts.live_data_bytes
+    elif facts.knows("key_count"):
+        live_bytes_max = min(live_bytes_max, counts.key_count * facts.request_bytes_max)
+    return facts.put_bytes >= 2 * live_bytes_max
 
 
 def _knows_rate(case: Case, quota_bytes: int) -> bool:
     """Return whether the mean write rate is reliable enough to advise a retention."""
     facts, counts = case.facts, case.facts.counts
-    if quota_bytes <= 0 or not _history_bytes_per_s(case):
+    if not _history_bytes_per_s(case) or _may_be_catching_up(case):
         return False
     # Only puts that overwrite a key add history. After a restart, we cannot count them:
     # we do not know which keys and old revisions existed before. But if the puts are at
@@ -190,8 +186,6 @@ def _knows_rate(case: Case, quota_bytes: int) -> bool:
         facts.has_key_sizes and facts.put_bytes >= 2 * facts.live_data_bytes
     )
     if facts.is_restarted and not exceeds_live:
-        return False
-    if _may_be_catching_up(case):
         return False
     return facts.knows_mean_write or facts.put_bytes >= _MEASURED_SHARE * quota_bytes
 
@@ -224,7 +218,8 @@ def retained_batch_bytes(case: Case, retention: float) -> int:
     This uses the mean write rate since startup, because the load may have paused.
     """
     facts = case.facts
-    old = min(_retained_puts(case, retention), BATCH_OPERATIONS)
+    periods = kept_s(case, retention) / facts.uptime_s if facts.uptime_s else 1
+    old = min(periods * facts.counts.put_total, BATCH_OPERATIONS)
     live = facts.live_batch_bytes(BATCH_OPERATIONS - old)
     pages = live + round(old * pair_bytes(facts.mean_put_bytes))
     quota = _quota_bytes(case)
@@ -241,43 +236,34 @@ def growth_note(case: Case, findings: Sequence[Finding]) -> str:
         return ""
     period, quota = duration(kept_s(case, retention)), _quota_bytes(case)
     period += f" (the retention of {duration(retention)} plus one compaction interval)"
-    if 0 < quota <= facts.live_data_bytes + history:
-        if any(map(warns_of_quota, findings)):
-            return ""
-        filling = f"{_AT_MEAN_RATE}, history may fill the quota of {size(quota)}"
-        advice = "write less or compact sooner"
-        if _knows_rate(case, quota):
-            filling, fitting = _filling(case, quota), fitting_retention(case, quota)
-            if fitting.fits and fitting.seconds < retention:
-                advice += f": a retention of {duration(fitting.seconds)} fits"
-        elif _may_be_catching_up(case):
-            advice = "run `miniet doctor --cluster` for a retention that fits"
-        return f"{filling}. etcd keeps history for {period}, so {advice}."
+    is_filling = 0 < quota <= facts.live_data_bytes + history
+    warns = (warns_of_quota(f) or f.kind in ("no-space", "quota") for f in findings)
+    if is_filling and any(warns):
+        return ""
+    growth = "History may still be growing"
+    if _shows_growth(case) and _knows_rate(case, quota):
+        if is_filling:
+            fitting, advice = fitting_retention(case, quota), "raise the quota"
+            if not fitting.warning and fitting.seconds < retention:
+                shorter = duration(fitting.seconds)
+                advice = f"compact sooner: a retention of {shorter} fits"
+            keeps = f"etcd keeps history for {period}, so write less or {advice}."
+            return f"{_forecast(case, quota)} {keeps}"
+        amount = rough_size(history)
+        growth = f"{_AT_MEAN_RATE}, history grows to about {amount} in {period}"
     if facts.uptime_s >= kept_s(case, retention):
         return ""
+    advice = "A defragmentation then needs more memory, so diagnose again before one."
+    return f"{growth}. {advice}"
+
+
+def _forecast(case: Case, quota_bytes: int) -> str:
+    """Return the sentence on how much history the quota holds."""
+    held_s = (quota_bytes - case.facts.live_data_bytes) / _history_bytes_per_s(case)
     return (
-        f"{_AT_MEAN_RATE}, history grows to about {rough_size(history)} in {period}. "
-        "A defragmentation then needs more memory, so diagnose again before one."
+        f"{_AT_MEAN_RATE} (measured over {duration(_measured_s(case))}), the quota of "
+        f"{size(quota_bytes)} has room for {duration(max(1, held_s))} of history."
     )
-
-
-def _filling(case: Case, quota_bytes: int) -> str:
-    """Return the clause on how soon history fills the quota."""
-    facts, counts, rate = case.facts, case.facts.counts, _history_bytes_per_s(case)
-    whole_s = (quota_bytes - facts.live_data_bytes) / rate
-    present_bytes = _quota_bytes(case)
-    name = "the raised quota" if quota_bytes > present_bytes > 0 else "the quota"
-    text = (
-        f"{_AT_MEAN_RATE} (measured over {duration(_measured_s(case))}), history "
-        f"fills {name} of {size(quota_bytes)} within {duration(max(1, whole_s))} of a "
-        "full compaction"
-    )
-    # Without any compaction, the present history stays, so less time is left.
-    left_s = (quota_bytes - counts.backend_in_use_bytes) / rate
-    is_growing = counts.compact_revision <= 0 and quota_bytes == present_bytes
-    if is_growing and not _is_full(case) and left_s < QUOTA_SHARE * whole_s:
-        text += f", and {duration(max(1, left_s))} from now without one"
-    return text
 
 
 def _is_full(case: Case) -> bool:
@@ -325,12 +311,6 @@ def _measured_s(case: Case) -> float:
         # Any longer time comes from a difference between the clocks of two hosts.
         elapsed_s = min(elapsed_s, facts.uptime_s + FORCED_COLLECTION_S)
     return max(elapsed_s, facts.uptime_s)
-
-
-def _retained_puts(case: Case, retention: float) -> float:
-    uptime_s = case.facts.uptime_s
-    periods = kept_s(case, retention) / uptime_s if uptime_s else 1
-    return periods * case.facts.counts.put_total
 
 
 def _quota_bytes(case: Case) -> int:

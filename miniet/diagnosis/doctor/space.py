@@ -12,7 +12,7 @@ from miniet.diagnosis.doctor.finding import Step, by_hand, run
 from miniet.diagnosis.doctor.parts import rough_part
 from miniet.diagnosis.doctor.pending_pages import pending_bytes
 from miniet.diagnosis.doctor.remedies import Change
-from miniet.diagnosis.doctor.retention import QUOTA_BYTES_MAX, fitting_retention
+from miniet.diagnosis.doctor.retention import QUOTA_BYTES_MAX
 from miniet.diagnosis.doctor.thresholds import (
     NAMES_SHOWN,
     QUOTA_SHARE,
@@ -110,24 +110,26 @@ class Space:
 
     def describe(self) -> list[str]:
         """Return sentences on the backend's size, its quota and what fills it."""
-        may_be_live = self.filler in (Filler.LIVE_KEYS, Filler.UNKNOWN)
-        prefixes = largest_live_prefixes(self.case) if may_be_live else ""
         retention = self._retention()
+        prefixes = largest_live_prefixes(self.case) if self._may_be_live else ""
         reason = retention.reason if retention else ""
         return [*self._sizes(), *filter(None, [prefixes, reason])]
 
-    @property
-    def later_quota_bytes(self) -> int:
-        """The quota once the `steps` are done; not positive if unknown or disabled."""
-        if self.filler is Filler.LIVE_KEYS:
-            return self._larger_quota_bytes
-        return self.fullest.quota_bytes * self.knows_quota
+    def regular_compaction(self) -> Change:
+        """Return the change that makes history fit the quota that the `steps` leave."""
+        quota = self.fullest.quota_bytes * self.knows_quota
+        return remedies.regular_compaction(
+            self.case,
+            self._larger_quota_bytes if self.filler is Filler.LIVE_KEYS else quota,
+            has_filled=self.filler is not Filler.NOTHING,
+            may_be_live=self._may_be_live,
+        )
 
     def _sizes(self) -> list[str]:
         backend, case = self.fullest, self.case
         whole = backend.size_bytes
         if not self.knows_quota:
-            return [f"The backend is {size(whole)}; no source shows its quota."]
+            return [f"The backend is {size(whole)}, and no source shows its quota."]
         subject = f"The backend of {self.member}" if self.member else "The backend"
         quota = size(backend.quota_bytes) if backend.quota_bytes > 0 else "disabled"
         text = f"{subject} is {size(whole)}, and its quota is {quota}."
@@ -155,7 +157,8 @@ class Space:
         """Return the steps that free space, clear the alarm and prevent a recurrence.
 
         `clear` holds the steps that clear the alarm. They normally precede any restart.
-        If the quota may have to be raised, they follow the restart that raises it.
+        If the quota may have to be raised, they follow the restart that raises it,
+        because the alarm could return before that restart.
         """
         case, retention = self.case, self._retention()
         shrink = remedies.compact(case) if self._needs_compaction else []
@@ -170,14 +173,17 @@ class Space:
             changes = remedies.apply(case, self._larger_quota(), retention)
             return [*_check_for_leak(case), *changes, *clear]
         if self.filler is not Filler.UNKNOWN:
-            return [*shrink, *clear, *remedies.apply(case, retention)]
+            changes = remedies.apply(case, retention)
+            if retention and retention.warning:
+                return [*shrink, *changes, *clear]
+            return [*shrink, *clear, *changes]
         most = _as_db_size(ROOMY_SHARE * self.fullest.quota_bytes)
         quota = self._larger_quota(f"Only if DB SIZE is still above {most}")
         changes = remedies.apply(case, quota, retention)
         steps = [*shrink, *_check_size(case, most), *changes, *clear]
         if retention and retention.settings:
             otherwise = f"Skip this if you raised the quota. {retention.text}"
-            steps += remedies.apply(case, replace(retention, text=otherwise))
+            steps += remedies.apply(case, Change(otherwise, retention.settings))
         return steps
 
     def _retention(self) -> Change | None:
@@ -188,10 +194,7 @@ class Space:
         # too.
         if self.filler is Filler.LIVE_KEYS:
             is_about_history = self._has_much_history
-        if not is_about_history:
-            return None
-        quota = self.later_quota_bytes
-        return remedies.regular_compaction(self.case, quota, has_filled=True)
+        return self.regular_compaction() if is_about_history else None
 
     def _quota_at_start(self) -> Change | None:
         """Return the quota change to make before a stopped member starts, if any.
@@ -199,7 +202,7 @@ class Space:
         The decision is based on the member's files. Checking the size after startup
         instead could require a second restart to raise the quota.
         """
-        if self.filler not in (Filler.LIVE_KEYS, Filler.UNKNOWN):
+        if not self._may_be_live:
             return None
         if self.knows_quota:
             return self._larger_quota()
@@ -213,6 +216,10 @@ class Space:
     def _in_use_bytes(self) -> int:
         """The bytes in use, excluding pages that only an open backup retains."""
         return max(0, self.fullest.in_use_bytes - pending_bytes(self.case.facts))
+
+    @property
+    def _may_be_live(self) -> bool:
+        return self.filler in (Filler.LIVE_KEYS, Filler.UNKNOWN)
 
     @property
     def _is_counted(self) -> bool:
@@ -259,19 +266,12 @@ class Space:
             quota = min(quota, QUOTA_BYTES_MAX)
         return max(quota, *(each.quota_bytes for each in self.backends.values()))
 
-    def _outgrows(self, quota_bytes: int) -> bool:
-        """Return whether the finding warns of NOSPACE even with the larger quota."""
-        retention = self._retention()
-        is_stated = retention is not None and bool(retention.reason)
-        return is_stated and not fitting_retention(self.case, quota_bytes).fits
-
     def _larger_quota(self, condition: str = "") -> Change:
         quota = self._larger_quota_bytes
         quotas = [each.quota_bytes for each in self.backends.values()]
         sentences = (
             f"{condition}, raise the quota." if condition else "Raise the quota.",
             "A larger backend needs more memory.",
-            "This quota is enough only if you write less." * self._outgrows(quota),
             "etcd recommends at most 8 GiB, so also delete what you can."
             * (quota > QUOTA_BYTES_MAX),
             "Do not lower the quota of any member."
@@ -290,7 +290,7 @@ def steps_without_sizes(case: Case, clear: Sequence[Step]) -> list[Step]:
     if case.evidence.configuration.config_file:
         setting, kind = "quota-backend-bytes in the config file", "keys"
     restart = f". {remedies.restart(case)[0].text}"
-    if retention and retention.settings:
+    if retention.settings:
         restart = f" when you set the {kind} below."
     most = f"{ROOMY_SHARE:.0%} of your quota"
     quota = Change(

@@ -8,12 +8,7 @@ from miniet.common.units import MIB, counted, size
 from miniet.diagnosis.doctor.diagnosis import Diagnosis
 from miniet.diagnosis.doctor.finding import Finding
 from miniet.diagnosis.doctor.parts import Part
-from miniet.diagnosis.doctor.retention import (
-    best_forecast,
-    is_growth_note,
-    retention_rank,
-    warns_of_quota,
-)
+from miniet.diagnosis.doctor.retention import common_forecast, retention_rank
 from miniet.diagnosis.evidence.model import Evidence
 from miniet.diagnosis.report.doctor_page import (
     diagnose_again,
@@ -365,27 +360,11 @@ def member_notes(
     for member in members:
         summary = member.diagnosis.timeline.summary if summaries else ""
         omitted = ("", *(() if keys else member.diagnosis.key_notes))
-        own = _notes_in_cluster(member, clusters[id(member)])
+        known = [n for each in clusters[id(member)] for n in each.diagnosis.notes]
+        own = (common_forecast(note, known) for note in member.diagnosis.notes)
         notes = [note for note in (summary, *own) if note not in omitted]
         notes += filter(None, [not_checked(member.diagnosis)])
         for note in notes:
             names.setdefault(note, []).append(member.name)
     for note, found in names.items():
         yield note if len(found) == len(members) else f"{note} [{', '.join(found)}]"
-
-
-def _notes_in_cluster(
-    member: MemberReport, cluster: Sequence[MemberReport]
-) -> list[str]:
-    """Return a member's notes, with one forecast of the history for its cluster."""
-
-    def warns(each: MemberReport) -> bool:
-        return any(map(warns_of_quota, each.diagnosis.findings))
-
-    notes = member.diagnosis.notes
-    # The page shows the retention of a member that warns of the quota. The forecasts of
-    # the other members assume a retention that the page does not advise.
-    if any(map(warns, cluster)) and not warns(member):
-        return [note for note in notes if not is_growth_note(note)]
-    cluster_notes = [note for each in cluster for note in each.diagnosis.notes]
-    return [best_forecast(note, cluster_notes) for note in notes]

@@ -11,7 +11,7 @@ from miniet.common.units import MIB, parse_seconds
 from tests.integration.advice.patient import Patient
 from tests.support.binaries import find_binary
 
-pytestmark = [pytest.mark.slow, pytest.mark.etcd, pytest.mark.timeout(1500)]
+pytestmark = [pytest.mark.slow, pytest.mark.etcd, pytest.mark.timeout(3600)]
 
 QUOTA_BYTES = 16 * MIB
 
@@ -37,9 +37,9 @@ def seconds_until_nospace(patient, bytes_per_s, limit_s):
     ("release", "fill_s", "raises_quota", "is_warned"),
     [
         ("3.5", 10, False, True),
-        ("3.6", 10, True, True),
-        ("3.4", 450, False, False),
-        ("3.6", 900, False, False),
+        ("3.6", 60, True, True),
+        ("3.4", 450, True, True),
+        ("3.6", 1700, False, False),
     ],
 )
 def test_nospace_returns_only_if_the_report_warned_of_it(
@@ -52,15 +52,16 @@ def test_nospace_returns_only_if_the_report_warned_of_it(
         filled_s = seconds_until_nospace(patient, rate, 2 * fill_s)
         finding = patient.diagnose()["no-space"]
         evidence = " ".join(finding["evidence"])
-        count, unit = re.search(r"within (\d+) (s|m)", evidence).groups()
+        count, unit = re.search(r"room for (\d+) (s|m)", evidence).groups()
         assert parse_seconds(count + unit) == pytest.approx(filled_s, rel=0.4, abs=5)
-        assert ("NOSPACE will follow" in evidence) == is_warned
+        assert "--auto-compaction-retention=5m" in finding["command"]
+        steps = " ".join(step["text"] for step in finding["steps"])
+        assert ("write less" in steps) == is_warned
         for step in finding["steps"]:
+            quota = re.search(r"quota-backend-bytes of at least (\d+)", step["text"])
+            if quota and raises_quota:
+                patient.restart([f"--quota-backend-bytes={quota[1]}"])
             patient.follow(step)
-        if raises_quota:
-            quota = re.search(r"quota-backend-bytes to at least (\d+)", evidence)[1]
-            patient.restart([f"--quota-backend-bytes={quota}"])
-        retention = re.search(r"retention=(\w+)", finding["command"])[1]
         # The first compaction comes after one retention, and frees nothing yet.
-        again_s = seconds_until_nospace(patient, rate, 3.2 * parse_seconds(retention))
-    assert (again_s is not None) == (is_warned and not raises_quota), evidence
+        again_s = seconds_until_nospace(patient, rate, 3.2 * 300)
+    assert (again_s is not None) == (is_warned and not raises_quota), steps

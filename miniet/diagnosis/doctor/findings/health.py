@@ -27,15 +27,16 @@ def no_space(case: Case) -> Finding | None:
     raised = _raised(case, "NOSPACE")
     if not raised:
         return None
-    evidence = [f"The NOSPACE alarm was raised by {_names(case, raised)}."]
-    space = None
+    alarm = f"The NOSPACE alarm was raised by {_names(case, raised)}"
+    evidence, space = [f"{alarm}."], None
     try:
         space = Space.of(case)
     except NotKnownError:  # report the alarm even if the quota is unknown
         if case.knows("backend_size_bytes"):
             space = Space.at_unknown_quota(case)
     if space:
-        evidence += space.describe()
+        sizes, *details = space.describe()
+        evidence = [f"{alarm}; {sizes[0].lower()}{sizes[1:]}", *details]
     # Logs and metrics do not prove that the alarm is still active: a log may end before
     # the disarm, and etcd's metric can stay above 0 after it.
     is_stated = remedies.knows_alarms(case) or case.evidence.alarms
@@ -50,7 +51,9 @@ def no_space(case: Case) -> Finding | None:
         title="The cluster rejects writes: a backend reached its quota"
         if is_sure
         else "An earlier NOSPACE alarm may still block writes",
-        evidence=evidence,
+        # Operators read this during an outage. If the doubt about the alarm does not
+        # fit, nothing is lost: the steps then list the alarms before they clear one.
+        evidence=evidence[:3],
         steps=steps,
         price=price,
     )

@@ -16,6 +16,7 @@ from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.pending_pages import pending_bytes
 from miniet.diagnosis.doctor.remedies import (
     Change,
+    apply,
     check_and_disarm,
     defragment,
     drop_history,
@@ -55,8 +56,11 @@ def history(case: Case) -> Finding | None:
         if facts.has_key_sizes
         else "backend pages, from the mean size of a revision"
     )
-    retention = regular_compaction(case, _later_quota_bytes(case))
-    steps = _drop_history(case, retention)
+    try:
+        retention = Space.of(case).regular_compaction()
+    except NotKnownError:  # the quota
+        retention = regular_compaction(case)
+    steps, reason = _drop_history(case, retention), retention.reason
     index = round(facts.cost_factor * _REVISION_BYTES * old)
     # Without regular compaction, history keeps growing, so report it even before it
     # takes half of the file.
@@ -73,7 +77,7 @@ def history(case: Case) -> Finding | None:
             return None
         if not held or _is_only_restarted(case):
             raise NotKnownError("the sizes of the keys")
-        confidence, basis, retention = Confidence.POSSIBLE, "backend pages", None
+        confidence, basis, reason = Confidence.POSSIBLE, "backend pages", ""
         steps = [
             run(
                 case.ctl.miniet("keys"),
@@ -93,7 +97,7 @@ def history(case: Case) -> Finding | None:
             _last_compaction(case),
             _resident_part(case, held),
             hottest_keys(case),
-            retention.reason if retention else "",
+            reason,
         ),
         steps=steps,
         condition="at most" if confidence is Confidence.POSSIBLE else "",
@@ -366,23 +370,15 @@ def _live_index_bytes(case: Case) -> int:
     return _KEY_BYTES * case.facts.counts.key_count + counts.index_key_bytes
 
 
-def _later_quota_bytes(case: Case) -> int:
-    try:
-        return Space.of(case).later_quota_bytes
-    except NotKnownError:
-        return 0
-
-
-def _drop_history(case: Case, retention: Change | None) -> list[Step]:
+def _drop_history(case: Case, retention: Change) -> list[Step]:
     if case.evidence.context.kubernetes and case.facts.compacts_regularly:
-        return [
-            by_hand(
-                "Fix the client that rewrites these keys. kube-apiserver already "
-                "compacts regularly; defragment after its next compaction has "
-                "removed these revisions.",
-                defragments=True,
-            )
-        ]
+        fix = by_hand(
+            "Fix the client that rewrites these keys. kube-apiserver already "
+            "compacts regularly; defragment after its next compaction has "
+            "removed these revisions.",
+            defragments=True,
+        )
+        return [fix, *apply(case, retention)]
     return drop_history(case, retention)
 
 

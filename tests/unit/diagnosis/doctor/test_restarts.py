@@ -205,7 +205,7 @@ def test_doctor_advises_a_compaction_mode_if_a_config_file_lacks_one_before_3_6(
     [step] = apply(case, regular_compaction(case))
     assert ('auto-compaction-mode: "periodic"' in step.text) == is_ignored
     assert ("ignores the retention" in step.precondition) == is_ignored
-    assert ("keeps 1 hour" in step.text) != is_ignored
+    assert ("keeps 60 min" in step.text) != is_ignored
 
 
 def pod(*, status=True, **annotations):

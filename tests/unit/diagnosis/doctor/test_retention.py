@@ -44,21 +44,21 @@ def advised_s(finding):
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_retention_fits_the_quota_or_the_evidence_says_that_none_does(seed):
+def test_retention_fits_the_quota_or_a_step_says_that_none_does(seed):
     rng = Random(seed)
     quota_mib, share = rng.choice([128, 2048, 8192]), rng.choice([0.6, 0.9, 1])
     fill_s = round(10 ** rng.uniform(1, 5))
     findings = miniet.diagnose(filled(quota_mib, share * fill_s, share=share)).findings
     [finding] = [each for each in findings if "retention" in each.command]
     evidence, kept_s = " ".join(finding.evidence), 2 * advised_s(finding)
-    if "is not safe" in evidence:
-        assert fill_s < 330
-        assert ("NOSPACE will" in evidence) == (fill_s < 120)
+    if any("may not fit" in step.precondition for step in finding.steps):
+        assert kept_s == 600
+        assert fill_s < 1650
     else:
         assert 2 * kept_s < fill_s
         assert kept_s == 7200 or fill_s < 7 * kept_s  # not needlessly short
     if kept_s < 7200:
-        number, unit = re.search(r"within ([\d.]+) (s|m|h)", evidence).groups()
+        number, unit = re.search(r"room for ([\d.]+) (s|m|h)", evidence).groups()
         assert parse_seconds(number + unit) == pytest.approx(fill_s, rel=0.3)
 
 
@@ -66,21 +66,30 @@ def test_retention_fits_the_quota_or_the_evidence_says_that_none_does(seed):
 def test_larger_quota_is_offered_only_up_to_the_recommended_8_gib(
     quota_mib, is_offered
 ):
-    found = re.search(r"to at least (\d+) \(", page(filled(quota_mib, 10)))
+    found = re.search(
+        r"quota-backend-bytes of at least (\d+)", page(filled(quota_mib, 60))
+    )
     assert bool(found) == is_offered
-    assert not found or int(found[1]) > 2 * 120 * quota_mib * MIB / 10
+    assert not found or int(found[1]) > 2 * 600 * quota_mib * MIB / 60
 
 
-@pytest.mark.parametrize(("fill_s", "verb"), [(10, "will"), (21, "can"), (28, None)])
-def test_nospace_warning_uses_the_retention_that_the_user_has_chosen(fill_s, verb):
+@pytest.mark.parametrize(("fill_s", "is_warned"), [(10, True), (21, True), (28, False)])
+def test_nospace_warning_uses_the_retention_that_the_user_has_chosen(fill_s, is_warned):
     report = page(filled(64, fill_s, flags={"auto-compaction-retention": "10s"}))
-    found = re.search(r"retention of 10 s is not safe: NOSPACE (\w+)", report)
-    assert (found and found[1]) == verb
-    assert ("fills the quota" in report) == bool(verb)
+    assert ("retention of 10 s may not fit" in report) == is_warned
+    assert ("has room for" in report) == is_warned
+    assert re.search("write less,? or raise the quota", report)
+
+
+@pytest.mark.parametrize(("fill_s", "is_last"), [(60, True), (2000, False)])
+def test_alarm_is_cleared_last_only_if_it_could_return_before_the_restart(
+    fill_s, is_last
+):
+    assert ("alarm disarm" in first(filled(64, fill_s)).steps[-1].text) == is_last
 
 
 @pytest.mark.parametrize("revision", [801, 2801], ids=["added", "restarted"])
-@pytest.mark.parametrize(("txn_count", "retention_s"), [(0, 3600), (800, 60)])
+@pytest.mark.parametrize(("txn_count", "retention_s"), [(0, 3600), (800, 300)])
 def test_writes_that_a_follower_catches_up_on_are_not_taken_for_its_rate(
     revision, txn_count, retention_s
 ):
@@ -107,25 +116,25 @@ def young_member(name, **series):
 
 
 def test_leader_of_a_new_cluster_knows_the_rate_without_serving_the_writes():
-    assert advised_s(first(young_member("a", etcd_server_is_leader=1))) == 60
+    assert advised_s(first(young_member("a", etcd_server_is_leader=1))) == 300
 
 
 def test_member_that_serves_txns_of_many_puts_knows_the_rate():
     applied = {'etcd_server_apply_duration_seconds_count{op="Txn"}': 80}
-    assert advised_s(first(young_member("a", txns=80, **applied))) == 60
+    assert advised_s(first(young_member("a", txns=80, **applied))) == 300
 
 
-def test_follower_that_may_be_catching_up_states_no_time_and_points_to_the_cluster():
+def test_follower_that_may_be_catching_up_gets_no_forecast():
     report = page(young_member("b"))
-    assert "history may fill the quota of 128.0 MiB. etcd keeps" in report
-    assert "`miniet doctor --cluster` for a retention that fits" in report
+    assert "If writes continue" not in report
+    assert "If it does not, keep as little as 5 min, write less or raise" in report
 
 
 def test_cluster_report_omits_forecasts_for_a_retention_that_it_does_not_advise():
     both = young_member("a", etcd_server_is_leader=1), young_member("b")
     members = [MemberReport(each, miniet.diagnose(each)) for each in both]
     report = " ".join(text.write(cluster_page(members)).split())
-    assert "--auto-compaction-retention=1m" in report
+    assert "--auto-compaction-retention=5m" in report
     assert "60 min" not in report
 
 
@@ -136,15 +145,19 @@ def mostly_live(uptime_s):
     return scraped(**sizes, uptime_s=uptime_s, series=series)
 
 
-def test_fill_time_names_the_raised_quota_if_live_keys_fill_the_present_one():
+@pytest.mark.parametrize(("uptime_s", "is_enough"), [(5, False), (1000, True)])
+def test_step_says_if_the_raised_quota_is_too_small_for_the_rate(uptime_s, is_enough):
     keys = replace(KeyTally().facts(), live_bytes=55 * MIB, history_bytes=9 * MIB)
-    report = page(replace(mostly_live(5), keys=keys))
-    assert "fills the raised quota of 128.0 MiB" in report
-    assert "from now" not in report
+    report = page(replace(mostly_live(uptime_s), keys=keys))
+    assert ("may not fit the raised quota" in report) != is_enough
+    assert re.findall(r"quota-backend-bytes\D+(\d+)", report) == [str(128 * MIB)]
+    assert "has room for" not in report
 
 
 def test_retention_fits_the_present_quota_if_raising_it_is_conditional():
-    assert "fills the quota of 64.0 MiB" in page(mostly_live(5))
+    report = page(mostly_live(5))
+    assert report.count("may not fit the quota") == 1
+    assert "has room for" not in report
     assert advised_s(first(mostly_live(10**6))) == 3600
 
 
@@ -155,15 +168,10 @@ def test_brief_report_shows_a_low_ranked_finding_that_warns_of_the_quota():
     others = [replace(history, kind="keys", evidence=["Many keys."], steps=[])] * 3
     diagnosis = replace(diagnosis, findings=[*others, history])
     report = text.write(doctor_page(evidence.capture, diagnosis, is_brief=True))
-    assert "--auto-compaction-retention=2m" in report
+    assert "--auto-compaction-retention=5m" in report
 
 
-def test_time_left_excludes_the_history_that_is_already_stored():
-    report = page(filled(2048, 900, share=0.9))
-    assert "within 18 min of a full compaction, and 107 s from now without" in report
-
-
-@pytest.mark.parametrize(("key_count", "retention_s"), [(801, 3600), (3, 60)])
+@pytest.mark.parametrize(("key_count", "retention_s"), [(801, 3600), (3, 300)])
 def test_puts_after_a_restart_shorten_the_retention_only_if_they_are_rewrites(
     key_count, retention_s
 ):
@@ -183,12 +191,12 @@ def test_cluster_report_has_the_retention_of_a_member_that_knows_the_write_rate(
     busy, restarted = filled(1024, 10, share=0.3), filled(1024, 0, share=0.31)
     members = [MemberReport(each, miniet.diagnose(each)) for each in (busy, restarted)]
     report = " ".join(text.write(cluster_page(members)).split())
-    assert "--auto-compaction-retention=1m" in report
-    assert "NOSPACE will follow" in report
+    assert "--auto-compaction-retention=5m" in report
+    assert "may not fit the quota" in report
 
 
 def test_time_to_fill_the_quota_is_stated_once():
-    assert page(filled(2048, 10)).count("fills the quota") == 1
+    assert page(filled(2048, 10)).count("has room for") == 1
 
 
 def at(evidence, uptime_s):
@@ -229,38 +237,36 @@ def imported(rewrite_bytes, **values):
 
 
 @pytest.mark.parametrize(
-    "values",
-    [{}, {"compacted": 1006, "dropped": 900}, {"revision": 1200, "compacted": 94}],
-    ids=["new", "compacted", "restarted"],
+    "values", [{}, {"compacted": 1006, "dropped": 900}], ids=["new", "compacted"]
 )
 @pytest.mark.parametrize(("rewrite_bytes", "fills"), [(20, False), (30_000, True)])
 def test_import_of_large_values_does_not_count_as_history(rewrite_bytes, fills, values):
-    found = re.search(r"within (\d+) min", page(imported(rewrite_bytes, **values)))
+    found = re.search(r"room for (\d+) min", page(imported(rewrite_bytes, **values)))
     assert bool(found) == fills
     assert not found or 20 < int(found[1]) < 35
 
 
-def test_rewrites_of_keys_from_before_a_restart_count_although_compacted():
+@pytest.mark.parametrize(("put_mib", "is_forecast"), [(38, False), (90, True)])
+def test_forecast_after_a_restart_needs_more_bytes_than_can_be_live(
+    put_mib, is_forecast
+):
     """The stored history has only the heartbeats that followed the compaction."""
     evidence = scraped(
         **{"db": 42, "keys": 400, "puts": 980, "revision": 1381, "compacted": 781},
-        put_bytes=38 * MIB,
+        put_bytes=put_mib * MIB,
         compactions=1,
         uptime_s=10,
         series={"etcd_server_quota_backend_bytes": 256 * MIB},
     )
     keys = replace(KeyTally().facts(), live_bytes=40 * MIB, history_bytes=12_000)
     flags = {"auto-compaction-retention": "1"}
-    assert "fills the quota" in page(configured(replace(evidence, keys=keys), flags))
+    report = page(configured(replace(evidence, keys=keys), flags))
+    assert ("has room for" in report) == is_forecast
+    assert ("History may still be growing" in report) != is_forecast
 
 
-def test_time_under_nospace_does_not_lower_the_write_rate_unnoticed():
-    report = page(at(filled(64, 31), 106))
-    assert "(measured over 31 s)" in report
-    assert "The real rate can be higher" in report
-    assert "The real rate" not in page(filled(1024, 31, share=0.3))
-    large_requests = {"max-request-bytes": str(32 * MIB)}
-    assert "The real rate" not in page(filled(64, 31, share=0.6, flags=large_requests))
+def test_time_under_nospace_does_not_lower_the_write_rate():
+    assert "(measured over 31 s)" in page(at(filled(64, 31), 106))
 
 
 def test_note_on_the_quota_names_a_retention_that_fits():
@@ -279,15 +285,6 @@ def test_cluster_report_has_one_forecast_from_a_member_that_knows_the_rate():
     report = " ".join(text.write(cluster_page(members)).split())
     assert report.count("If writes continue") == 1
     assert "a retention of 5 min fits." in report
-    assert "--cluster" not in report
-
-
-@pytest.mark.parametrize(("uptime_s", "is_enough"), [(5, False), (500, True)])
-def test_step_says_if_the_raised_quota_is_too_small_for_the_rate(uptime_s, is_enough):
-    keys = replace(KeyTally().facts(), live_bytes=55 * MIB, history_bytes=9 * MIB)
-    report = page(replace(mostly_live(uptime_s), keys=keys))
-    assert "Raise the quota." in report
-    assert ("is enough only if you write less" in report) != is_enough
 
 
 def test_retention_is_an_hour_if_the_write_rate_is_unknown():
@@ -300,14 +297,14 @@ def test_retention_is_an_hour_if_the_write_rate_is_unknown():
     ("mode", "retention", "uptime_s", "advice"),
     [
         ("periodic", "168", 2000, "lower auto-compaction-retention to 5m."),
-        ("periodic", "2m", 2000, "lower auto-compaction-retention."),
-        ("periodic", "30s", 10, "lower auto-compaction-retention."),
         ("periodic", "72h", 10**5, "lower auto-compaction-retention to 1h."),
+        ("periodic", "10m", 10**5, "retention, but keep at least 5 min."),
+        ("periodic", "2m", 2000, "keeps 2 min of history. If that is still too much"),
+        ("periodic", "$(KEEP)", 10**5, "keeps $(KEEP) of history. If that is over 5"),
         ("revision", "2m", 2000, "mode=periodic --auto-compaction-retention=2m"),
         ("revision", "10s", 10, "mode=periodic --auto-compaction-retention=10s"),
-        ("revision", "1000", 2000, "lower auto-compaction-retention."),
-        ("revision", "1000", 400, "lower auto-compaction-retention."),
-        ("revision", "1000", 330, "mode=periodic --auto-compaction-retention=1m"),
+        ("revision", "1000", 2000, "1,000 revisions of history. If that is over 5 min"),
+        ("revision", "1000", 330, "may not fit the quota"),
         ("revision", "3h", 2000, "mode=periodic --auto-compaction-retention=5m"),
         ("revision", "3h", 10**6, "mode=periodic --auto-compaction-retention=3h"),
     ],
@@ -316,4 +313,11 @@ def test_present_retention_is_shortened_only_if_it_is_too_long(
     mode, retention, uptime_s, advice
 ):
     flags = {"auto-compaction-mode": mode, "auto-compaction-retention": retention}
-    assert first(filled(64, uptime_s, flags=flags)).steps[-1].text.endswith(advice)
+    steps = first(filled(64, uptime_s, flags=flags)).steps
+    assert any(advice in step.precondition + step.text for step in steps)
+
+
+@pytest.mark.parametrize("flags", [{}, {"auto-compaction-retention": "0"}])
+def test_shorter_retention_is_kept_if_the_flags_are_unknown(flags):
+    report = page(filled(64, 2000, flags=flags))
+    assert ("If a shorter retention is already set, keep it." in report) != bool(flags)

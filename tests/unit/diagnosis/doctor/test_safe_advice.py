@@ -103,8 +103,8 @@ def test_no_memory_limit_is_advised_for_an_unknown_etcd_release(version):
     ("settings", "step"),
     [
         ({}, "--auto-compaction-mode=periodic --auto-compaction-retention=1h"),
-        ({"auto-compaction-retention": "5h"}, "keeps 5h of history"),
-        ({"auto-compaction-retention": "1"}, "keeps 1 hour of history"),
+        ({"auto-compaction-retention": "5h"}, "keeps 5.0 h of history"),
+        ({"auto-compaction-retention": "1"}, "keeps 60 min of history"),
         (
             {"auto-compaction-retention": "1000", "auto-compaction-mode": "revision"},
             "keeps 1,000 revisions of history",

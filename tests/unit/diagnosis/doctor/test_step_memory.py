@@ -36,9 +36,9 @@ DEFRAGMENTATION_MIB = 417
 """Measured on etcd 3.6.14 for 2,000 retained values of 100 KiB."""
 
 
-def writes(count, each, **values):
+def writes(count, each, keys=20, **values):
     sizes = dict.fromkeys(("put_bytes", "wal", "received"), count * each)
-    return scraped(keys=20, puts=count, **sizes, **values)
+    return scraped(keys=keys, puts=count, **sizes, **values)
 
 
 def long_wal():
@@ -145,28 +145,33 @@ def test_predicted_memory_limit_allows_for_revisions_kept_by_the_advised_retenti
     assert outcome.limit.limit_bytes > DEFRAGMENTATION_MIB * MIB
 
 
-def test_report_warns_that_old_revisions_will_grow_until_the_first_compaction():
+@pytest.mark.parametrize(
+    ("key_count", "growth"),
+    [(2, r"history grows to about [12]\d0 MiB"), (20, "History may still be growing")],
+)
+def test_report_warns_that_old_revisions_will_grow_until_the_first_compaction(
+    key_count, growth
+):
+    """From a scrape, 20 keys could hold all 20 MiB, so there is no forecast."""
     flags = {"snapshot-count": "100", "snapshot-catchup-entries": "100"}
-    evidence = writes(200, 100 << 10, live=28, db=20, uptime_s=720)
+    evidence = writes(200, 100 << 10, live=28, db=20, uptime_s=720, keys=key_count)
     evidence = configured(evidence, flags | {"auto-compaction-retention": "1h"})
     assert advised_mib(evidence) < DEFRAGMENTATION_MIB
-    assert re.search(
-        r"history grows to about [12]\d0 MiB", page(evidence, is_brief=True)
-    )
+    assert re.search(growth, page(evidence, is_brief=True))
 
 
 @pytest.mark.parametrize("uptime_s", [5, 60, 600, 3000, 7200, 86_400])
 def test_advised_memory_limit_does_not_extrapolate_a_short_write_burst(uptime_s):
     evidence = limited(writes(125, MIB, live=135, db=126, uptime_s=uptime_s), 400)
     assert advised_mib(evidence) * MIB < 3 * evidence.capture.process.resident_bytes
-    assert ("fills the quota" in page(evidence, is_brief=True)) == (uptime_s <= 60)
+    assert ("has room for" in page(evidence, is_brief=True)) == (uptime_s <= 60)
 
 
 def test_report_explains_why_revisions_outlive_the_advised_retention():
     evidence = limited(writes(125, MIB, live=135, db=126, uptime_s=5), 400)
     text = " ".join(page(evidence, is_brief=True).split())
     assert "2.0 h (the retention of 60 min plus one compaction interval)" in text
-    assert re.search(r"fills the quota of 2048.0 MiB within \d\d s of", text)
+    assert re.search(r"quota of 2048.0 MiB has room for \d\d s of history", text)
 
 
 @pytest.mark.parametrize("effect", ["restarts", "defragments"])
