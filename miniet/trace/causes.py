@@ -6,7 +6,6 @@ from dataclasses import dataclass
 from itertools import accumulate
 
 from miniet.common.units import KIB, MIB, counted, rough_size, size
-from miniet.memory import remedies
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.memory.estimate import estimated_bytes
@@ -122,7 +121,7 @@ class Causes:
         each = " each" if count > 1 else ""
         text = f"{count:,} concurrent {kind}s" if each else f"A {kind}"
         text += f" of {names} returned up to {size(sent_bytes)}{each}"
-        remedy = remedies.RANGE
+        remedy = "A range holds memory until its response is sent; read less at once."
         if kind == "prev_kv delete":
             remedy = "Delete without prev_kv, or fewer keys at once."
         elif loaded_bytes > 2 * sent_bytes:
@@ -256,7 +255,7 @@ class Causes:
             text += ", most of them without a key"
             if self._rise("attached_key_count") > count:
                 text += f" (the others had many, {names})"
-        remedy = f"{_remaining(left)}. {remedies.LEASE}"
+        remedy = f"{_remaining(left)}. A lease is freed when it expires or is revoked."
         return Cause(
             text + (remedy if left else "; all have expired or were revoked."),
             # Leases explain all growth of this component.

@@ -7,7 +7,6 @@ half of it. The component that grew most gets a sentence even without such a cau
 from collections.abc import Iterator
 
 from miniet.common.units import KIB, MIB, counted, rough_size, size
-from miniet.memory import remedies
 from miniet.memory.components import Component
 from miniet.trace.causes import Causes, main_writers, mostly_from, with_and
 from miniet.trace.etcd_growth import OPEN_STREAMS, Burst, buffer_bytes, peak_growth
@@ -33,10 +32,12 @@ _LEADS = {
     OPEN_STREAMS: Causes.open_calls,
 }
 _FREED_WHEN = {
-    Component.MVCC: "a compaction removes old revisions and deleted keys",
-    Component.WATCH: "clients read their events, or cancel their watchers",
-    Component.ENGINE: "the requests in progress end, and auth tokens expire",
-    Component.SERVER: "clients read their responses and watch events, or disconnect",
+    Component.MVCC: "keys are deleted or overwritten, and then compacted",
+    Component.WATCH: "clients read their events and cancel watchers, or disconnect",
+    Component.ENGINE: "requests end and auth tokens expire; cached permissions stay "
+    "until a user or role changes",
+    Component.SERVER: "requests end, and clients read their responses and watch "
+    "events, or disconnect",
 }
 _DELETED_KEY_BYTES, _WAITER_BYTES = KIB, 64 * KIB
 """etcd's rough memory per deleted key (`_DELETED_KEY_BYTES`), and per waiting lock or
@@ -68,6 +69,7 @@ def _heap(result: Result, costliest: str) -> Iterator[tuple[int, str]]:
     causes, rises = Causes(result), result.rises
     found = causes.all()
     largest = max(Component, key=lambda component: rises[component.label])
+    remaining_bytes = result.by_component.get(Component.MVCC, 0)
     for component in Component:
         row = component.label
         if rises[row] < NOTICED_BYTES:
@@ -77,9 +79,11 @@ def _heap(result: Result, costliest: str) -> Iterator[tuple[int, str]]:
             yield rises[row], cause.text
         elif component is Component.RAFT:
             yield rises[row], causes.raft_log()
+        elif component is Component.MVCC and 2 * remaining_bytes >= rises[row]:
+            continue  # `_store` reports the keys and revisions that remained
         elif component is largest:
             grown = f'The row "{row}" grew by up to {causes.amount(row)}.'
-            when = _FREED_WHEN.get(component, "the requests in progress end")
+            when = _FREED_WHEN.get(component, "requests end")
             yield rises[row], f"{grown} Such memory is freed when {when}."
     lead = _LEADS[costliest](causes) if costliest in _LEADS else None
     for cause in found:
@@ -140,7 +144,8 @@ def _store(result: Result) -> Iterator[tuple[int, str]]:
     free_bytes = end.backend_size_bytes - end.backend_in_use_bytes
     has_grown = result.rises[FILE] >= NOTICED_BYTES or result.event_count(NOSPACE)
     if has_grown and free_bytes >= max(share_bytes, _STORE_BYTES_MIN):
-        yield free_bytes, remedies.free_pages(free_bytes)
+        remedy = "later writes reuse them, and defragmentation removes them"
+        yield free_bytes, f"The backend has {size(free_bytes)} of free pages: {remedy}."
 
 
 def _notable(rows: list[KeyRow]) -> list[KeyRow]:

@@ -627,14 +627,17 @@ def test_text_and_html_summaries_begin_with_the_component_that_grew_most(
     assert page_of(result_of(trace)).summary[0].text.startswith(lead)
 
 
-def test_only_the_largest_growth_gets_a_sentence_without_a_known_cause():
+@pytest.mark.parametrize("keys_remain", [False, True])
+def test_only_the_largest_growth_gets_a_sentence_without_a_known_cause(keys_remain):
     with miniet.Server() as etcd, etcd.trace_memory() as trace:
         etcd.load({f"/{n}": b"" for n in range(20_000)})
-        etcd.client().delete("/", prefix=True)
-        etcd.client().compact(etcd.client().put("last"))
+        if not keys_remain:
+            etcd.client().delete("/", prefix=True)
+            etcd.client().compact(etcd.client().put("last"))
     text = " ".join(str(trace).split())
-    assert re.findall(r'The row "(.*?)" grew', text) == ["keyIndex"]
-    assert "freed when a compaction removes old revisions and deleted keys" in text
+    assert ("20,000 new keys remained" in text) == keys_remain
+    rows = re.findall(r'The row "(.*?)" grew.*?deleted or overwritten', text)
+    assert rows == ([] if keys_remain else ["keyIndex"])
 
 
 def test_one_new_key_is_not_blamed_for_older_keys_that_grew():
