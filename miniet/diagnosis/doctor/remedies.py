@@ -37,6 +37,7 @@ _MEMORY_VOLUME = (
     "The data is on a volume in memory, which a new container or pod loses. Run "
     "`etcdctl snapshot save` first, and be ready to restore it."
 )
+_RETENTION = "auto-compaction-retention"
 _SLOW_DISK_BYTES_PER_S = 2 * MIB
 _TIMEOUT_MINUTES_MIN = 5
 
@@ -103,75 +104,71 @@ def regular_compaction(
         may_be_live: whether live keys may be what fills the backend.
     """
     facts, floor = case.facts, duration(SHORTEST_S)
-    retention = facts.setting("auto-compaction-retention")
-    counts_revisions = facts.setting("auto-compaction-mode") == "revision"
     fitting = fitting_retention(case, quota_bytes, may_be_live=may_be_live)
-    chosen_s = chosen_retention_s(case)
     change = Change("", reason=fitting.forecast, warning=fitting.warning)
+    value, chosen_s = format_seconds(fitting.seconds), chosen_retention_s(case)
     remedy = "write less or raise the quota" if has_filled else "write less"
     last_resort = f" If that is still too much, {remedy}."
     if case.evidence.context.kubernetes:
-        check = (
-            f"kube-apiserver should compact every {floor}: check its "
-            "--etcd-compaction-interval."
-        )
-        return change if facts.compacts_regularly else replace(change, text=check)
-    if retention in ("", "0", "0s"):
-        if facts.compacts_regularly:
-            sooner = f"If over {floor} of it remain, compact sooner, but keep {floor}."
-            return Change(f"History is compacted regularly. {sooner}{last_resort}")
-        age = duration(fitting.seconds)
-        why = f"From now on, let etcd discard revisions that are older than {age}."
-        written = etcd_flags.Settings.of_configuration(case.evidence.configuration)
-        if etcd_flags.lacks_compaction_mode(written, case.release):
-            why = (
-                f"etcd {case.release.line} ignores the retention in its config file, "
-                f"because the file has no auto-compaction-mode. {why}"
+        check = f"should compact every {floor}: check its --etcd-compaction-interval."
+        text = "" if facts.compacts_regularly else f"kube-apiserver {check}"
+    elif text := _why_flags(case, fitting.seconds):
+        if has_filled and not fitting.warning:
+            # The advised retention may still be too long: data files show no write
+            # rate, and idle time lowers the mean. So tell the user what to check.
+            if fitting.seconds > SHORTEST_S:
+                remedy = f"lower the retention, down to {floor}; then {remedy}"
+            text += (
+                " History then spans up to twice the retention, which must fit the "
+                f"quota. If it does not, {remedy}."
             )
-        elif not retention:
-            why += " If a shorter retention is already set, keep it."
-    elif counts_revisions and not retention.isdecimal():
-        why = (
-            f"In revision mode, etcd reads auto-compaction-retention={retention} as "
-            "billions of revisions and never compacts."
-        )
+        # Set the mode too: in revision mode, etcd reads 1h as 3.6e12 revisions.
+        flags = {"auto-compaction-mode": "periodic", _RETENTION: value}
+        change = replace(change, settings=flags)
+    elif not chosen_s:
+        # A client compacts, or etcd counts revisions. The time that remains is unknown.
+        text, how = "History is compacted regularly.", "compact sooner"
+        if (count := facts.setting(_RETENTION)).isdecimal() and int(count):
+            text = f"etcd keeps {counted(int(count), 'revision')} of history."
+            how = f"set {_RETENTION} to fewer revisions"
+        text += f" If it spans over {floor}, {how}, but keep {floor}.{last_resort}"
+        change = replace(change, warning=None)
     else:
-        kept = duration(chosen_s) if chosen_s else retention
-        if counts_revisions:
-            kept = counted(int(retention), "revision")
-        advice = _shorten(chosen_s, fitting.seconds)
-        advice += "" if fitting.warning else last_resort
-        return replace(change, text=advice and f"etcd keeps {kept} of history.{advice}")
-    if has_filled and not fitting.warning:
-        # The advised retention may still be too long: data files show no write rate,
-        # and idle time lowers the mean. So tell the user what to check.
-        shorter = f"keep as little as {floor}, " * (fitting.seconds > SHORTEST_S)
-        why += (
-            " History then spans up to twice the retention, which must fit the quota. "
-            f"If it does not, {shorter}{remedy}."
+        text = f"etcd keeps {duration(chosen_s)} of history."
+        if fitting.seconds < chosen_s:
+            text += f" That may not fit the quota, so lower {_RETENTION} to {value}."
+        elif chosen_s > SHORTEST_S:
+            text += f" To keep less, lower {_RETENTION}, but keep at least {floor}."
+        text += "" if fitting.warning else last_resort
+    return replace(change, text=text)
+
+
+def _why_flags(case: Case, seconds: float) -> str:
+    """Return why to turn on periodic compaction; empty if history is compacted."""
+    retention = case.facts.setting(_RETENTION)
+    counts_revisions = case.facts.setting("auto-compaction-mode") == "revision"
+    if counts_revisions and chosen_retention_s(case):
+        return (
+            f"In revision mode, etcd reads {_RETENTION}={retention} as billions of "
+            "revisions and never compacts."
         )
-    # Set the mode too: in revision mode, etcd reads 1h as 3.6e12 revisions.
-    value = format_seconds(fitting.seconds)
-    flags = {"auto-compaction-mode": "periodic", "auto-compaction-retention": value}
-    return replace(change, text=why, settings=flags)
-
-
-def _shorten(chosen_s: float, fitting_s: float) -> str:
-    """Return how to lower a retention that is set; `chosen_s` is 0 if not a time."""
-    lower, floor = "lower auto-compaction-retention", duration(SHORTEST_S)
-    if not chosen_s:
-        return f" If that is over {floor} of writes, {lower}, but keep {floor}."
-    if fitting_s < chosen_s:
-        return f" To keep less, {lower} to {format_seconds(fitting_s)}."
-    is_short = chosen_s <= SHORTEST_S
-    return "" if is_short else f" To keep less, {lower}, but keep at least {floor}."
+    if retention not in ("", "0", "0s") or case.facts.compacts_regularly:
+        return ""
+    why = f"From now on, let etcd discard revisions older than {duration(seconds)}."
+    written = etcd_flags.Settings.of_configuration(case.evidence.configuration)
+    if etcd_flags.lacks_compaction_mode(written, case.release):
+        return (
+            f"etcd {case.release.line} ignores the retention in its config file, "
+            f"because the file has no auto-compaction-mode. {why}"
+        )
+    return why if retention else f"{why} If a shorter retention is set, keep that."
 
 
 def apply(case: Case, *changes: Change | None) -> list[Step]:
     """Return the steps that make all changes with a single restart at the end."""
     given = [change for change in changes if change]
-    advice = [each.warning for each in given if each.warning]
-    advice += [by_hand(each.text) for each in given if each.text and not each.settings]
+    advice = [by_hand(each.text) for each in given if each.text and not each.settings]
+    advice += [each.warning for each in given if each.warning]
     settings = {name: v for change in given for name, v in change.settings.items()}
     if not settings:
         return advice
@@ -227,14 +224,6 @@ def defragment(case: Case) -> list[Step]:
 def make_room(case: Case) -> list[Step]:
     """Back up, compact and defragment: shrink the database to its live keys."""
     return [*compact(case), *defragment_online(case)]
-
-
-def drop_history(case: Case, retention: Change | None) -> list[Step]:
-    """Shrink the database, and make the change that keeps the history short."""
-    steps = make_room(case)
-    if is_stopped(case):
-        return [*start_with(case, retention), *steps]
-    return [*steps, *apply(case, retention)]
 
 
 def change_settings(case: Case, settings: Settings) -> list[Step]:

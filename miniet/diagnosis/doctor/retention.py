@@ -38,7 +38,8 @@ _SETTING = re.compile(r"compaction.?retention\W+(\d[\w.]*)", re.IGNORECASE)
 """Matches the retention in a flag, an environment variable or a config file."""
 _AT_MEAN_RATE = "If writes continue at their mean rate since startup"
 _IF_OVERWRITING = "If clients keep overwriting keys at the mean rate since startup"
-_MEASURED = re.compile(r"measured over [^)]*|room for .*? of history")
+_NO_FORECAST = "History may keep growing"
+_MEASURED = re.compile(r"measured over [^)]*|room for .*? of history(, .*? left)?")
 """Matches the parts of a forecast that depend on the measured rate."""
 
 
@@ -84,13 +85,17 @@ def warns_of_quota(finding: Finding) -> bool:
     return any(_AT_MEAN_RATE in text or _IF_OVERWRITING in text for text in texts)
 
 
-def common_forecast(note: str, cluster_notes: Sequence[str]) -> str:
-    """Return the cluster's first note that equals `note`, apart from the write rate.
+def common_note(note: str, notes: Sequence[str], findings: Sequence[Finding]) -> str:
+    """Return the note that stands for `note`, given its cluster's notes and findings.
 
-    All members apply the same writes, so one forecast serves those with equal settings.
+    All members apply the same writes, so one forecast serves those with equal settings,
+    and those that cannot make their own.
     """
+    if note.startswith(_NO_FORECAST):
+        default = "" if any(map(warns_of_quota, findings)) else note
+        return next((each for each in notes if _AT_MEAN_RATE in each), default)
     alike = _MEASURED.sub("", note)
-    return next(each for each in cluster_notes if _MEASURED.sub("", each) == alike)
+    return next(each for each in notes if _MEASURED.sub("", each) == alike)
 
 
 def retention_rank(finding: Finding) -> tuple[bool, float]:
@@ -144,16 +149,20 @@ def fitting_retention(
     needed_bytes = (facts.live_data_bytes + history_bytes(shortest)) / QUOTA_SHARE
     remedy = "write less, or raise the quota, which needs more memory"
     if is_shown and needed_bytes > QUOTA_BYTES_MAX:
-        remedy = "write less: even the largest recommended quota is too small"
+        remedy += ". Even the largest recommended quota may be too small"
     elif is_shown:
         mib = ceil(needed_bytes / MIB)
         setting = f"quota-backend-bytes of at least {mib * MIB} ({mib} MiB)"
         remedy += f". To raise it, restart each member with {setting}"
+        if _is_full(case):
+            remedy += ". The real rate can be far higher, because NOSPACE stops writes"
     quota = "the raised quota" if quota_bytes > _quota_bytes(case) > 0 else "the quota"
-    risk = f"{_IF_OVERWRITING}, even a retention of {duration(shortest)} may not fit"
-    warning = Step(
-        How.BY_HAND, f"In that case, {remedy}.", precondition=f"{risk} {quota}."
+    risk = (
+        "History outlasts its retention by up to one compaction interval, and needs "
+        f"room for bursts. {_IF_OVERWRITING}, even a retention of {duration(shortest)} "
+        f"may not fit {quota}."
     )
+    warning = Step(How.BY_HAND, f"In that case, {remedy}.", precondition=risk)
     return Retention(shortest, forecast, warning)
 
 
@@ -237,33 +246,43 @@ def growth_note(case: Case, findings: Sequence[Finding]) -> str:
     period, quota = duration(kept_s(case, retention)), _quota_bytes(case)
     period += f" (the retention of {duration(retention)} plus one compaction interval)"
     is_filling = 0 < quota <= facts.live_data_bytes + history
-    warns = (warns_of_quota(f) or f.kind in ("no-space", "quota") for f in findings)
-    if is_filling and any(warns):
+    is_known = _shows_growth(case) and _knows_rate(case, quota)
+    if is_filling and any(map(warns_of_quota, findings)):
         return ""
-    growth = "History may still be growing"
-    if _shows_growth(case) and _knows_rate(case, quota):
-        if is_filling:
-            fitting, advice = fitting_retention(case, quota), "raise the quota"
-            if not fitting.warning and fitting.seconds < retention:
-                shorter = duration(fitting.seconds)
-                advice = f"compact sooner: a retention of {shorter} fits"
-            keeps = f"etcd keeps history for {period}, so write less or {advice}."
-            return f"{_forecast(case, quota)} {keeps}"
-        amount = rough_size(history)
-        growth = f"{_AT_MEAN_RATE}, history grows to about {amount} in {period}"
+    if is_filling and is_known:
+        if any(finding.kind in ("no-space", "quota") for finding in findings):
+            return ""  # live keys fill the backend, or its steps cover the history
+        fitting, advice = fitting_retention(case, quota), "raise the quota"
+        if (shorter := fitting.seconds) < retention:
+            fits = "may still be too long" if fitting.warning else "fits"
+            advice = f"compact sooner: a retention of {duration(shorter)} {fits}"
+        keeps = f"etcd keeps history for {period}, so write less or {advice}."
+        return f"{_forecast(case, quota)} {keeps}"
     if facts.uptime_s >= kept_s(case, retention):
         return ""
-    advice = "A defragmentation then needs more memory, so diagnose again before one."
-    return f"{growth}. {advice}"
+    if is_filling and _may_be_catching_up(case):
+        return f"{_NO_FORECAST}; `miniet doctor --cluster` can check the retention."
+    grows = f"{_AT_MEAN_RATE}, history grows to about {rough_size(history)} in {period}"
+    return (
+        f"{grows if is_known else _NO_FORECAST}. "
+        "A defragmentation then needs more memory, so diagnose again before one."
+    )
 
 
 def _forecast(case: Case, quota_bytes: int) -> str:
     """Return the sentence on how much history the quota holds."""
-    held_s = (quota_bytes - case.facts.live_data_bytes) / _history_bytes_per_s(case)
-    return (
+    counts, rate = case.facts.counts, _history_bytes_per_s(case)
+    whole_s = (quota_bytes - case.facts.live_data_bytes) / rate
+    text = (
         f"{_AT_MEAN_RATE} (measured over {duration(_measured_s(case))}), the quota of "
-        f"{size(quota_bytes)} has room for {duration(max(1, held_s))} of history."
+        f"{size(quota_bytes)} has room for {duration(max(1, whole_s))} of history"
     )
+    # Without any compaction, the present history stays, so less time is left.
+    left_s = (quota_bytes - counts.backend_in_use_bytes) / rate
+    is_growing = counts.compact_revision <= 0 and not _is_full(case)
+    if is_growing and left_s < QUOTA_SHARE * whole_s:
+        text += f", with {duration(max(1, left_s))} left"
+    return f"{text}."
 
 
 def _is_full(case: Case) -> bool:

@@ -157,8 +157,7 @@ class Space:
         """Return the steps that free space, clear the alarm and prevent a recurrence.
 
         `clear` holds the steps that clear the alarm. They normally precede any restart.
-        If the quota may have to be raised, they follow the restart that raises it,
-        because the alarm could return before that restart.
+        If the quota may have to be raised, they follow the restart that raises it.
         """
         case, retention = self.case, self._retention()
         shrink = remedies.compact(case) if self._needs_compaction else []
@@ -173,16 +172,16 @@ class Space:
             changes = remedies.apply(case, self._larger_quota(), retention)
             return [*_check_for_leak(case), *changes, *clear]
         if self.filler is not Filler.UNKNOWN:
-            changes = remedies.apply(case, retention)
-            if retention and retention.warning:
-                return [*shrink, *changes, *clear]
-            return [*shrink, *clear, *changes]
+            # If no retention fits, deal with that first, or the alarm soon returns.
+            first = [retention.warning] if retention and retention.warning else []
+            changes = [s for s in remedies.apply(case, retention) if s not in first]
+            return [*shrink, *first, *clear, *changes]
         most = _as_db_size(ROOMY_SHARE * self.fullest.quota_bytes)
         quota = self._larger_quota(f"Only if DB SIZE is still above {most}")
         changes = remedies.apply(case, quota, retention)
         steps = [*shrink, *_check_size(case, most), *changes, *clear]
         if retention and retention.settings:
-            otherwise = f"Skip this if you raised the quota. {retention.text}"
+            otherwise = f"Skip this if you set the flags above. {retention.text}"
             steps += remedies.apply(case, Change(otherwise, retention.settings))
         return steps
 

@@ -8,7 +8,7 @@ from miniet.common.units import MIB, counted, size
 from miniet.diagnosis.doctor.diagnosis import Diagnosis
 from miniet.diagnosis.doctor.finding import Finding
 from miniet.diagnosis.doctor.parts import Part
-from miniet.diagnosis.doctor.retention import common_forecast, retention_rank
+from miniet.diagnosis.doctor.retention import common_note, retention_rank
 from miniet.diagnosis.evidence.model import Evidence
 from miniet.diagnosis.report.doctor_page import (
     diagnose_again,
@@ -360,8 +360,10 @@ def member_notes(
     for member in members:
         summary = member.diagnosis.timeline.summary if summaries else ""
         omitted = ("", *(() if keys else member.diagnosis.key_notes))
-        known = [n for each in clusters[id(member)] for n in each.diagnosis.notes]
-        own = (common_forecast(note, known) for note in member.diagnosis.notes)
+        cluster = [each.diagnosis for each in clusters[id(member)]]
+        known = [note for each in cluster for note in each.notes]
+        findings = [finding for each in cluster for finding in each.findings]
+        own = (common_note(note, known, findings) for note in member.diagnosis.notes)
         notes = [note for note in (summary, *own) if note not in omitted]
         notes += filter(None, [not_checked(member.diagnosis)])
         for note in notes:

@@ -84,7 +84,7 @@ class Reader:
         text, members = step.precondition, _restart_order(self._patient.etcds)
         if "Only if DB SIZE" in text and _bytes(self._printed_sizes) <= _bytes(text):
             return
-        if "Skip this if you raised the quota" in text and self._has_raised_quota:
+        if "Skip this if you set the flags above" in text and self._has_raised_quota:
             return
         for member in members:
             for flag in _flags_of(step):

@@ -19,11 +19,12 @@ from miniet.diagnosis.doctor.remedies import (
     apply,
     check_and_disarm,
     defragment,
-    drop_history,
+    is_stopped,
     knows_alarms,
     make_room,
     regular_compaction,
     restart,
+    start_with,
 )
 from miniet.diagnosis.doctor.space import Filler, Space
 from miniet.diagnosis.doctor.thresholds import (
@@ -379,7 +380,9 @@ def _drop_history(case: Case, retention: Change) -> list[Step]:
             defragments=True,
         )
         return [fix, *apply(case, retention)]
-    return drop_history(case, retention)
+    if is_stopped(case):
+        return [*start_with(case, retention), *make_room(case)]
+    return [*make_room(case), *apply(case, retention)]
 
 
 def _last_compaction(case: Case) -> str:

@@ -81,11 +81,17 @@ def test_nospace_warning_uses_the_retention_that_the_user_has_chosen(fill_s, is_
     assert re.search("write less,? or raise the quota", report)
 
 
-@pytest.mark.parametrize(("fill_s", "is_last"), [(60, True), (2000, False)])
-def test_alarm_is_cleared_last_only_if_it_could_return_before_the_restart(
-    fill_s, is_last
-):
-    assert ("alarm disarm" in first(filled(64, fill_s)).steps[-1].text) == is_last
+@pytest.mark.parametrize("retention", ["", "1m", "168"])
+def test_warning_is_a_paragraph_that_precedes_the_disarm_and_the_flags(retention):
+    evidence = filled(64, 60, flags={"auto-compaction-retention": retention})
+    report = text.write(doctor_page(evidence.capture, miniet.diagnose(evidence)))
+    paragraphs = [" ".join(each.split()) for each in report.split("\n\n")]
+    [place] = [n for n, each in enumerate(paragraphs) if "even a retention" in each]
+    assert re.fullmatch(
+        r"History outlasts .* NOSPACE stops writes\.", paragraphs[place]
+    )
+    assert paragraphs[place + 1] == "Then list the alarms:"
+    assert "retention=" not in " ".join(paragraphs[:place])
 
 
 @pytest.mark.parametrize("revision", [801, 2801], ids=["added", "restarted"])
@@ -127,7 +133,8 @@ def test_member_that_serves_txns_of_many_puts_knows_the_rate():
 def test_follower_that_may_be_catching_up_gets_no_forecast():
     report = page(young_member("b"))
     assert "If writes continue" not in report
-    assert "If it does not, keep as little as 5 min, write less or raise" in report
+    assert "lower the retention, down to 5 min; then write less or raise" in report
+    assert "`miniet doctor --cluster` can check the retention" in report
 
 
 def test_cluster_report_omits_forecasts_for_a_retention_that_it_does_not_advise():
@@ -136,6 +143,7 @@ def test_cluster_report_omits_forecasts_for_a_retention_that_it_does_not_advise(
     report = " ".join(text.write(cluster_page(members)).split())
     assert "--auto-compaction-retention=5m" in report
     assert "60 min" not in report
+    assert "--cluster" not in report
 
 
 def mostly_live(uptime_s):
@@ -169,6 +177,17 @@ def test_brief_report_shows_a_low_ranked_finding_that_warns_of_the_quota():
     diagnosis = replace(diagnosis, findings=[*others, history])
     report = text.write(doctor_page(evidence.capture, diagnosis, is_brief=True))
     assert "--auto-compaction-retention=5m" in report
+
+
+def test_time_left_excludes_the_history_that_is_already_stored():
+    report = page(filled(2048, 900, share=0.9))
+    assert "has room for 18 min of history, with 107 s left." in report
+
+
+def test_note_advises_a_shorter_retention_even_if_five_minutes_may_not_fit():
+    flags = {"auto-compaction-retention": "168"}
+    report = page(filled(2048, 13, share=0.01, flags=flags))
+    assert "compact sooner: a retention of 5 min may still be too long." in report
 
 
 @pytest.mark.parametrize(("key_count", "retention_s"), [(801, 3600), (3, 300)])
@@ -262,11 +281,14 @@ def test_forecast_after_a_restart_needs_more_bytes_than_can_be_live(
     flags = {"auto-compaction-retention": "1"}
     report = page(configured(replace(evidence, keys=keys), flags))
     assert ("has room for" in report) == is_forecast
-    assert ("History may still be growing" in report) != is_forecast
+    assert ("History may keep growing" in report) != is_forecast
 
 
-def test_time_under_nospace_does_not_lower_the_write_rate():
-    assert "(measured over 31 s)" in page(at(filled(64, 31), 106))
+def test_time_under_nospace_does_not_lower_the_write_rate_unnoticed():
+    report = page(at(filled(64, 31), 106))
+    assert "(measured over 31 s)" in report
+    assert "The real rate can be far higher" in report
+    assert "The real rate" not in page(filled(64, 31, share=0.6))
 
 
 def test_note_on_the_quota_names_a_retention_that_fits():
@@ -285,6 +307,8 @@ def test_cluster_report_has_one_forecast_from_a_member_that_knows_the_rate():
     report = " ".join(text.write(cluster_page(members)).split())
     assert report.count("If writes continue") == 1
     assert "a retention of 5 min fits." in report
+    assert "--cluster" not in report
+    assert not re.search(r"fits\. \[", report)  # it holds for all members
 
 
 def test_retention_is_an_hour_if_the_write_rate_is_unknown():
@@ -300,11 +324,16 @@ def test_retention_is_an_hour_if_the_write_rate_is_unknown():
         ("periodic", "72h", 10**5, "lower auto-compaction-retention to 1h."),
         ("periodic", "10m", 10**5, "retention, but keep at least 5 min."),
         ("periodic", "2m", 2000, "keeps 2 min of history. If that is still too much"),
-        ("periodic", "$(KEEP)", 10**5, "keeps $(KEEP) of history. If that is over 5"),
+        ("periodic", "$(KEEP)", 10**5, "If it spans over 5 min, compact sooner"),
         ("revision", "2m", 2000, "mode=periodic --auto-compaction-retention=2m"),
         ("revision", "10s", 10, "mode=periodic --auto-compaction-retention=10s"),
-        ("revision", "1000", 2000, "1,000 revisions of history. If that is over 5 min"),
-        ("revision", "1000", 330, "may not fit the quota"),
+        (
+            "revision",
+            "1000",
+            2000,
+            "1,000 revisions of history. If it spans over 5 min",
+        ),
+        ("revision", "1000", 330, "still too much, write less or raise the quota"),
         ("revision", "3h", 2000, "mode=periodic --auto-compaction-retention=5m"),
         ("revision", "3h", 10**6, "mode=periodic --auto-compaction-retention=3h"),
     ],
@@ -320,4 +349,4 @@ def test_present_retention_is_shortened_only_if_it_is_too_long(
 @pytest.mark.parametrize("flags", [{}, {"auto-compaction-retention": "0"}])
 def test_shorter_retention_is_kept_if_the_flags_are_unknown(flags):
     report = page(filled(64, 2000, flags=flags))
-    assert ("If a shorter retention is already set, keep it." in report) != bool(flags)
+    assert ("If a shorter retention is set, keep that." in report) != bool(flags)

@@ -310,7 +310,7 @@ def test_advice_raises_the_quota_and_enables_auto_compaction_in_one_restart():
     both, alone = (step for f in findings for step in f.steps if step.place)
     assert both.precondition.startswith("Only if DB SIZE")
     assert both.arguments[1:] == alone.arguments
-    assert alone.precondition.startswith("Skip this if you raised the quota.")
+    assert alone.precondition.startswith("Skip this if you set the flags above.")
 
 
 def test_report_notes_when_several_findings_change_settings():

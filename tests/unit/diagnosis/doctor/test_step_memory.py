@@ -147,7 +147,7 @@ def test_predicted_memory_limit_allows_for_revisions_kept_by_the_advised_retenti
 
 @pytest.mark.parametrize(
     ("key_count", "growth"),
-    [(2, r"history grows to about [12]\d0 MiB"), (20, "History may still be growing")],
+    [(2, r"history grows to about [12]\d0 MiB"), (20, "History may keep growing")],
 )
 def test_report_warns_that_old_revisions_will_grow_until_the_first_compaction(
     key_count, growth
