@@ -224,8 +224,12 @@ LARGE_REQUESTS = {
 
 @pytest.mark.parametrize("name", LARGE_REQUESTS)
 def test_large_request_leaves_more_garbage(release, name):
+    # A defragmentation holds only 10,000 values at a time. Small ones would fit into
+    # the garbage of the restart.
+    count, size = (20_000, 5000) if name == "defragmentation" else (100_000, 600)
+
     def experiment(etcd):
-        write_keys(etcd, "/k/", 100_000, bytes(600))
+        write_keys(etcd, "/k/", count, bytes(size))
         etcd.restart()
         yield "loaded"
         LARGE_REQUESTS[name](etcd)
