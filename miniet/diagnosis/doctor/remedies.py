@@ -21,8 +21,10 @@ from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.finding import How, Step, by_hand, run, run_at_server
 from miniet.diagnosis.doctor.retention import (
     SHORTEST_S,
+    Retention,
     chosen_retention_s,
     fitting_retention,
+    revision_count,
 )
 from miniet.diagnosis.doctor.setting_forms import Settings, setting_steps
 from miniet.diagnosis.evidence import etcd_flags
@@ -90,25 +92,21 @@ def compact(case: Case, revision: int | None = None) -> list[Step]:
 
 
 def regular_compaction(
-    case: Case,
-    quota_bytes: int = 0,
-    *,
-    has_filled: bool = False,
-    may_be_live: bool = False,
+    case: Case, fitting: Retention | None = None, *, has_filled: bool = False
 ) -> Change:
     """Return the change that keeps history short; it is empty if none is needed.
 
     Args:
-        quota_bytes: the quota that the history must fit into; 0 if it is unknown.
+        fitting: the retention that fits the quota; None if the quota is unknown.
         has_filled: whether the backend has reached its quota, or is close to it.
-        may_be_live: whether live keys may be what fills the backend.
     """
     facts, floor = case.facts, duration(SHORTEST_S)
-    fitting = fitting_retention(case, quota_bytes, may_be_live=may_be_live)
+    fitting = fitting or fitting_retention(case, 0)
     change = Change("", reason=fitting.forecast, warning=fitting.warning)
     value, chosen_s = format_seconds(fitting.seconds), chosen_retention_s(case)
     remedy = "write less or raise the quota" if has_filled else "write less"
-    last_resort = f" If that is still too much, {remedy}."
+    still = f" If that is still too much, {remedy}."
+    last_resort = "" if fitting.warning else still
     if case.evidence.context.kubernetes:
         check = f"should compact every {floor}: check its --etcd-compaction-interval."
         text = "" if facts.compacts_regularly else f"kube-apiserver {check}"
@@ -125,21 +123,21 @@ def regular_compaction(
         # Set the mode too: in revision mode, etcd reads 1h as 3.6e12 revisions.
         flags = {"auto-compaction-mode": "periodic", _RETENTION: value}
         change = replace(change, settings=flags)
+    elif count := revision_count(case):
+        text = (
+            f"etcd keeps {counted(count, 'revision')} of history. If they span over "
+            f"{floor}, set {_RETENTION} to fewer revisions, but keep {floor}."
+        ) + last_resort
     elif not chosen_s:
-        # A client compacts, or etcd counts revisions. The time that remains is unknown.
-        text, how = "History is compacted regularly.", "compact sooner"
-        if (count := facts.setting(_RETENTION)).isdecimal() and int(count):
-            text = f"etcd keeps {counted(int(count), 'revision')} of history."
-            how = f"set {_RETENTION} to fewer revisions"
-        text += f" If it spans over {floor}, {how}, but keep {floor}.{last_resort}"
-        change = replace(change, warning=None)
+        sooner = f"If it spans over {floor}, compact sooner, but keep {floor}."
+        return Change(f"History is compacted regularly. {sooner}{still}")
     else:
-        text = f"etcd keeps {duration(chosen_s)} of history."
         if fitting.seconds < chosen_s:
-            text += f" That may not fit the quota, so lower {_RETENTION} to {value}."
+            text = f" That may not fit the quota, so lower {_RETENTION} to {value}."
         elif chosen_s > SHORTEST_S:
-            text += f" To keep less, lower {_RETENTION}, but keep at least {floor}."
-        text += "" if fitting.warning else last_resort
+            text = f" To keep less, lower {_RETENTION}, but keep at least {floor}."
+        if text := text + last_resort:
+            text = f"etcd keeps {duration(chosen_s)} of history.{text}"
     return replace(change, text=text)
 
 

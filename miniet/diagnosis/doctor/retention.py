@@ -39,8 +39,8 @@ _SETTING = re.compile(r"compaction.?retention\W+(\d[\w.]*)", re.IGNORECASE)
 _AT_MEAN_RATE = "If writes continue at their mean rate since startup"
 _IF_OVERWRITING = "If clients keep overwriting keys at the mean rate since startup"
 _NO_FORECAST = "History may keep growing"
-_MEASURED = re.compile(r"measured over [^)]*|room for .*? of history(, .*? left)?")
-"""Matches the parts of a forecast that depend on the measured rate."""
+_SETTINGS = re.compile(rf"{_AT_MEAN_RATE}.* the quota of (\S+ \w+).* keeps (.*), so ")
+"""Captures the quota and the retention from a note that history may fill the quota."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,11 +67,16 @@ def retention_s(case: Case) -> float | None:
 def chosen_retention_s(case: Case) -> float:
     """Return --auto-compaction-retention in seconds; 0 if unset or a revision count."""
     text = case.facts.setting("auto-compaction-retention")
-    if case.facts.setting("auto-compaction-mode") == "revision" and text.isdecimal():
-        return 0
     with suppress(ValueError):
-        return parse_seconds(text, HOUR_S)
+        return 0 if revision_count(case) else parse_seconds(text, HOUR_S)
     return 0
+
+
+def revision_count(case: Case) -> int:
+    """Return the number of revisions that etcd keeps in revision mode; otherwise 0."""
+    text = case.facts.setting("auto-compaction-retention")
+    is_count = case.facts.setting("auto-compaction-mode") == "revision"
+    return int(text) if is_count and text.isdecimal() else 0
 
 
 def advised_retention_s(case: Case, findings: Sequence[Finding]) -> float | None:
@@ -85,17 +90,18 @@ def warns_of_quota(finding: Finding) -> bool:
     return any(_AT_MEAN_RATE in text or _IF_OVERWRITING in text for text in texts)
 
 
-def common_note(note: str, notes: Sequence[str], findings: Sequence[Finding]) -> str:
+def common_note(note: str, notes: Sequence[str], found: Sequence[Finding]) -> str:
     """Return the note that stands for `note`, given its cluster's notes and findings.
 
-    All members apply the same writes, so one forecast serves those with equal settings,
-    and those that cannot make their own.
+    All members apply the same writes, so one finding is enough, or one forecast for
+    those with the same quota and retention.
     """
-    if note.startswith(_NO_FORECAST):
-        default = "" if any(map(warns_of_quota, findings)) else note
-        return next((each for each in notes if _AT_MEAN_RATE in each), default)
-    alike = _MEASURED.sub("", note)
-    return next(each for each in notes if _MEASURED.sub("", each) == alike)
+    is_warned = any(map(warns_of_quota, found))
+    if is_warned and note.startswith((_AT_MEAN_RATE, _NO_FORECAST)):
+        return ""
+    settings = _SETTINGS.findall(note)
+    alike = (each for each in notes if settings and _SETTINGS.findall(each) == settings)
+    return next((each for each in alike if "(measured over" in each), note)
 
 
 def retention_rank(finding: Finding) -> tuple[bool, float]:
@@ -127,8 +133,6 @@ def fitting_retention(
     is_kubernetes = case.evidence.context.kubernetes
     present_s = APISERVER_INTERVAL_S if is_kubernetes else chosen_retention_s(case)
     longest = present_s or HOUR_S
-    if quota_bytes <= 0 or not _knows_rate(case, quota_bytes):
-        return Retention(longest)
 
     def history_bytes(retention: float) -> float:
         # Allow for bursts only in a retention that the doctor chooses.
@@ -138,7 +142,9 @@ def fitting_retention(
     # The steps raise the quota if the live keys take more than `ROOMY_SHARE` of it.
     live_bytes = min(facts.live_data_bytes, ROOMY_SHARE * quota_bytes)
     room_bytes = QUOTA_SHARE * quota_bytes - live_bytes
-    if history_bytes(longest) <= room_bytes:
+    # In revision mode, all that is known is that etcd compacts every five minutes.
+    kept_bytes = rate * 300 if revision_count(case) else history_bytes(longest)
+    if kept_bytes <= room_bytes or not _knows_rate(case, quota_bytes):
         return Retention(longest)
     is_shown = _shows_growth(case) and not may_be_live
     forecast = _forecast(case, quota_bytes) if is_shown else ""
@@ -186,7 +192,7 @@ def _shows_growth(case: Case) -> bool:
 def _knows_rate(case: Case, quota_bytes: int) -> bool:
     """Return whether the mean write rate is reliable enough to advise a retention."""
     facts, counts = case.facts, case.facts.counts
-    if not _history_bytes_per_s(case) or _may_be_catching_up(case):
+    if quota_bytes <= 0 or not _history_bytes_per_s(case) or _may_be_catching_up(case):
         return False
     # Only puts that overwrite a key add history. After a restart, we cannot count them:
     # we do not know which keys and old revisions existed before. But if the puts are at
@@ -246,27 +252,27 @@ def growth_note(case: Case, findings: Sequence[Finding]) -> str:
     period, quota = duration(kept_s(case, retention)), _quota_bytes(case)
     period += f" (the retention of {duration(retention)} plus one compaction interval)"
     is_filling = 0 < quota <= facts.live_data_bytes + history
-    is_known = _shows_growth(case) and _knows_rate(case, quota)
     if is_filling and any(map(warns_of_quota, findings)):
         return ""
-    if is_filling and is_known:
-        if any(finding.kind in ("no-space", "quota") for finding in findings):
+    if is_filling and _shows_growth(case):
+        fitting, advice = fitting_retention(case, quota), "write less or compact sooner"
+        if _may_be_catching_up(case):
+            advice = "run `miniet doctor --cluster` for a retention that fits"
+        elif any(finding.kind in ("no-space", "quota") for finding in findings):
             return ""  # live keys fill the backend, or its steps cover the history
-        fitting, advice = fitting_retention(case, quota), "raise the quota"
-        if (shorter := fitting.seconds) < retention:
+        elif retention <= SHORTEST_S:
+            advice = "write less or raise the quota"
+        elif fitting.forecast and fitting.seconds < retention:
             fits = "may still be too long" if fitting.warning else "fits"
-            advice = f"compact sooner: a retention of {duration(shorter)} {fits}"
-        keeps = f"etcd keeps history for {period}, so write less or {advice}."
-        return f"{_forecast(case, quota)} {keeps}"
+            advice += f": a retention of {duration(fitting.seconds)} {fits}"
+        unsure = f"{_AT_MEAN_RATE}, history may fill the quota of {size(quota)}."
+        keeps = f"etcd keeps history for {period}, so {advice}."
+        return f"{fitting.forecast or unsure} {keeps}"
     if facts.uptime_s >= kept_s(case, retention):
         return ""
-    if is_filling and _may_be_catching_up(case):
-        return f"{_NO_FORECAST}; `miniet doctor --cluster` can check the retention."
     grows = f"{_AT_MEAN_RATE}, history grows to about {rough_size(history)} in {period}"
-    return (
-        f"{grows if is_known else _NO_FORECAST}. "
-        "A defragmentation then needs more memory, so diagnose again before one."
-    )
+    advice = "A defragmentation then needs more memory, so diagnose again before one."
+    return f"{grows if _shows_growth(case) else _NO_FORECAST}. {advice}"
 
 
 def _forecast(case: Case, quota_bytes: int) -> str:

@@ -12,7 +12,7 @@ from miniet.diagnosis.doctor.finding import Step, by_hand, run
 from miniet.diagnosis.doctor.parts import rough_part
 from miniet.diagnosis.doctor.pending_pages import pending_bytes
 from miniet.diagnosis.doctor.remedies import Change
-from miniet.diagnosis.doctor.retention import QUOTA_BYTES_MAX
+from miniet.diagnosis.doctor.retention import QUOTA_BYTES_MAX, fitting_retention
 from miniet.diagnosis.doctor.thresholds import (
     NAMES_SHOWN,
     QUOTA_SHARE,
@@ -118,12 +118,11 @@ class Space:
     def regular_compaction(self) -> Change:
         """Return the change that makes history fit the quota that the `steps` leave."""
         quota = self.fullest.quota_bytes * self.knows_quota
-        return remedies.regular_compaction(
-            self.case,
-            self._larger_quota_bytes if self.filler is Filler.LIVE_KEYS else quota,
-            has_filled=self.filler is not Filler.NOTHING,
-            may_be_live=self._may_be_live,
-        )
+        if self.filler is Filler.LIVE_KEYS:
+            quota = self._larger_quota_bytes
+        fitting = fitting_retention(self.case, quota, may_be_live=self._may_be_live)
+        has_filled = self.filler is not Filler.NOTHING
+        return remedies.regular_compaction(self.case, fitting, has_filled=has_filled)
 
     def _sizes(self) -> list[str]:
         backend, case = self.fullest, self.case

@@ -130,11 +130,11 @@ def test_member_that_serves_txns_of_many_puts_knows_the_rate():
     assert advised_s(first(young_member("a", txns=80, **applied))) == 300
 
 
-def test_follower_that_may_be_catching_up_gets_no_forecast():
+def test_follower_that_may_be_catching_up_states_no_time_and_points_to_the_cluster():
     report = page(young_member("b"))
-    assert "If writes continue" not in report
+    assert "history may fill the quota of 128.0 MiB. etcd keeps" in report
     assert "lower the retention, down to 5 min; then write less or raise" in report
-    assert "`miniet doctor --cluster` can check the retention" in report
+    assert "`miniet doctor --cluster` for a retention that fits" in report
 
 
 def test_cluster_report_omits_forecasts_for_a_retention_that_it_does_not_advise():
@@ -295,20 +295,29 @@ def test_note_on_the_quota_names_a_retention_that_fits():
     assert "compact sooner: a retention of 5 min fits." in page(imported(30_000))
 
 
-def test_cluster_report_has_one_forecast_from_a_member_that_knows_the_rate():
-    def member(name, uptime_s, txns):
+def cluster_report(*members):
+    """Each member is a tuple of its uptime, its number of txns and its retention."""
+    reports = []
+    for name, (uptime_s, txns, retention) in zip("abc", members, strict=True):
         sizes = {"db": 11, "keys": 1, "puts": 100, "put_bytes": 10 * MIB}
         evidence = scraped(**sizes, txns=txns, peers=2, uptime_s=uptime_s)
-        evidence = configured(evidence, {"auto-compaction-retention": "1h"})
+        evidence = configured(evidence, {"auto-compaction-retention": retention})
         evidence = replace(evidence, identity=Identity(name=name))
-        return MemberReport(evidence, miniet.diagnose(evidence))
+        reports.append(MemberReport(evidence, miniet.diagnose(evidence)))
+    return " ".join(text.write(cluster_page(reports)).split())
 
-    members = [member("a", 8, 0), member("b", 8, 100), member("c", 9, 100)]
-    report = " ".join(text.write(cluster_page(members)).split())
+
+def test_cluster_report_has_one_forecast_from_a_member_that_knows_the_rate():
+    report = cluster_report((8, 0, "1h"), (8, 100, "1h"), (20, 100, "1h"))
     assert report.count("If writes continue") == 1
     assert "a retention of 5 min fits." in report
     assert "--cluster" not in report
-    assert not re.search(r"fits\. \[", report)  # it holds for all members
+    assert "fits. [" not in report  # it holds for all members
+
+
+def test_cluster_report_keeps_the_note_of_a_member_with_another_retention():
+    report = cluster_report((8, 100, "5m"), (8, 100, "5m"), (8, 0, "168"))
+    assert re.search(r"may fill the quota.* 169.0 h .* \[c\]", report)
 
 
 def test_retention_is_an_hour_if_the_write_rate_is_unknown():
@@ -330,10 +339,10 @@ def test_retention_is_an_hour_if_the_write_rate_is_unknown():
         (
             "revision",
             "1000",
-            2000,
-            "1,000 revisions of history. If it spans over 5 min",
+            400,
+            "fewer revisions, but keep 5 min. If that is still",
         ),
-        ("revision", "1000", 330, "still too much, write less or raise the quota"),
+        ("revision", "1000", 330, "may not fit the quota. In that case, write less"),
         ("revision", "3h", 2000, "mode=periodic --auto-compaction-retention=5m"),
         ("revision", "3h", 10**6, "mode=periodic --auto-compaction-retention=3h"),
     ],
@@ -343,7 +352,7 @@ def test_present_retention_is_shortened_only_if_it_is_too_long(
 ):
     flags = {"auto-compaction-mode": mode, "auto-compaction-retention": retention}
     steps = first(filled(64, uptime_s, flags=flags)).steps
-    assert any(advice in step.precondition + step.text for step in steps)
+    assert any(advice in f"{step.precondition} {step.text}" for step in steps)
 
 
 @pytest.mark.parametrize("flags", [{}, {"auto-compaction-retention": "0"}])
