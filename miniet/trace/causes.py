@@ -72,7 +72,7 @@ class Causes:
         }
 
     def amount(self, row: str) -> str:
-        """Return how far a row of the table rose; the size is rough if estimated."""
+        """Return a row's peak growth as text: `6.6 MiB`, or `about 7 MiB`."""
         rise_bytes = self._result.rises[row]
         if self._result.is_estimated_maximum(row):
             return f"about {rough_size(rise_bytes)}"

@@ -88,7 +88,7 @@ class EtcdCalls(SlowClient):
         return found.grantedTTL > 0
 
     def close(self) -> None:
-        """Close the connection, which ends all watchers. Calls fail until `reopen`."""
+        """Disconnect and end all watchers. Later calls fail until `reopen()` runs."""
         super().close()
         self._is_closed = True
 

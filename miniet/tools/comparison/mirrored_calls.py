@@ -91,7 +91,7 @@ class MirroredCalls(EtcdCalls):
         return super()._unary(method, response_type)
 
     def close(self) -> None:
-        """Disconnect from both etcds until the next yield or restart."""
+        """Disconnect. Calls fail until the experiment yields or restarts etcd."""
         super().close()
         self.mirror.run(EtcdCalls.close)
 

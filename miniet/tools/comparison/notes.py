@@ -31,8 +31,8 @@ def row_notes(
 ) -> list[str]:
     """Return a note for each row that grew, largest growth first.
 
-    Temporary objects, garbage, stacks and the WAL come last. They are side effects of
-    a workload, and are often larger than the row that explains it.
+    The notes on temporary objects, garbage, stacks and the WAL always come last. Those
+    rows are often the largest, but seldom show what the experiment did.
 
     Args:
         empty: etcd's sizes before the experiment; empty if no etcd ran.
@@ -127,7 +127,7 @@ def _raft_log(release: Release, rule: Truncation) -> str:
             "reloads those since the last snapshot (--snapshot-count), so it can "
             "shrink or grow."
         )
-    # Both flags do not fit in three lines, so name the one with the larger value.
+    # A note has room for one flag. Name the one that accounts for more of the log.
     interval, kept = f"{rule.snapshot_count:,} requests", f"{rule.catchup_entries:,}"
     if release.catch_up_flag and rule.catchup_entries > rule.snapshot_count:
         kept += f" (--{release.catch_up_flag})"
