@@ -51,7 +51,7 @@ class Change:
     text: str
     settings: Settings = field(default_factory=dict)
     reason: str = ""
-    """A sentence for the finding's evidence, which the user reads before any step."""
+    """Why the change is needed. It is printed in the finding's opening paragraph."""
     warning: Step | None = None
     """What to do first, because the change alone may not be enough."""
 
@@ -120,7 +120,8 @@ def regular_compaction(
                 " History then spans up to twice the retention, which must fit the "
                 f"quota. If it does not, {remedy}."
             )
-        # Set the mode too: in revision mode, etcd reads 1h as 3.6e12 revisions.
+        # Always set the mode. In revision mode, etcd would read the duration as a
+        # huge number of revisions, and never compact.
         flags = {"auto-compaction-mode": "periodic", _RETENTION: value}
         change = replace(change, settings=flags)
     elif count := revision_count(case):
@@ -142,15 +143,14 @@ def regular_compaction(
 
 
 def _why_flags(case: Case, seconds: float) -> str:
-    """Return why to turn on periodic compaction; empty if history is compacted."""
-    retention = case.facts.setting(_RETENTION)
-    counts_revisions = case.facts.setting("auto-compaction-mode") == "revision"
-    if counts_revisions and chosen_retention_s(case):
+    """Return the text that introduces the compaction flags; "" if none are needed."""
+    retention, chosen_s = case.facts.setting(_RETENTION), chosen_retention_s(case)
+    if chosen_s and case.facts.setting("auto-compaction-mode") == "revision":
         return (
             f"In revision mode, etcd reads {_RETENTION}={retention} as billions of "
             "revisions and never compacts."
         )
-    if retention not in ("", "0", "0s") or case.facts.compacts_regularly:
+    if chosen_s or revision_count(case) or case.facts.compacts_regularly:
         return ""
     why = f"From now on, let etcd discard revisions older than {duration(seconds)}."
     written = etcd_flags.Settings.of_configuration(case.evidence.configuration)
@@ -159,7 +159,8 @@ def _why_flags(case: Case, seconds: float) -> str:
             f"etcd {case.release.line} ignores the retention in its config file, "
             f"because the file has no auto-compaction-mode. {why}"
         )
-    return why if retention else f"{why} If a shorter retention is set, keep that."
+    is_off = retention.startswith("0")  # otherwise it is unknown, or cannot be parsed
+    return why if is_off else f"{why} If a shorter retention is set, keep that."
 
 
 def apply(case: Case, *changes: Change | None) -> list[Step]:

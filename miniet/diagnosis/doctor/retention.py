@@ -27,6 +27,7 @@ APISERVER_INTERVAL_S = 300
 SHORTEST_S = APISERVER_INTERVAL_S
 """The shortest retention to advise. A scrape does not show whether Kubernetes uses the
 member, and with less history its paged lists can fail."""
+_REVISIONS_S = 300  # the time between two compactions in revision mode
 QUOTA_BYTES_MAX = 8 << 30
 """The largest quota that etcd's documentation recommends."""
 _RETENTIONS_S = (HOUR_S, 1800, 900, 600, SHORTEST_S)
@@ -91,10 +92,10 @@ def warns_of_quota(finding: Finding) -> bool:
 
 
 def common_note(note: str, notes: Sequence[str], found: Sequence[Finding]) -> str:
-    """Return the note that stands for `note`, given its cluster's notes and findings.
+    """Return what a cluster report prints for a member's note; "" to omit it.
 
-    All members apply the same writes, so one finding is enough, or one forecast for
-    those with the same quota and retention.
+    A forecast is omitted if a finding already warns of the quota. Members with the same
+    quota and retention share one forecast, because they apply the same writes.
     """
     is_warned = any(map(warns_of_quota, found))
     if is_warned and note.startswith((_AT_MEAN_RATE, _NO_FORECAST)):
@@ -142,8 +143,7 @@ def fitting_retention(
     # The steps raise the quota if the live keys take more than `ROOMY_SHARE` of it.
     live_bytes = min(facts.live_data_bytes, ROOMY_SHARE * quota_bytes)
     room_bytes = QUOTA_SHARE * quota_bytes - live_bytes
-    # In revision mode, all that is known is that etcd compacts every five minutes.
-    kept_bytes = rate * 300 if revision_count(case) else history_bytes(longest)
+    kept_bytes = rate * _REVISIONS_S if revision_count(case) else history_bytes(longest)
     if kept_bytes <= room_bytes or not _knows_rate(case, quota_bytes):
         return Retention(longest)
     is_shown = _shows_growth(case) and not may_be_live
@@ -160,8 +160,7 @@ def fitting_retention(
         mib = ceil(needed_bytes / MIB)
         setting = f"quota-backend-bytes of at least {mib * MIB} ({mib} MiB)"
         remedy += f". To raise it, restart each member with {setting}"
-        if _is_full(case):
-            remedy += ". The real rate can be far higher, because NOSPACE stops writes"
+        remedy += ". That can be far too little: time without writes lowers the mean"
     quota = "the raised quota" if quota_bytes > _quota_bytes(case) > 0 else "the quota"
     risk = (
         "History outlasts its retention by up to one compaction interval, and needs "
@@ -173,9 +172,9 @@ def fitting_retention(
 
 
 def _shows_growth(case: Case) -> bool:
-    """Return whether the evidence tells the history's growth from that of live keys.
+    """Return whether the evidence shows how many written bytes became history.
 
-    Counts alone do not: small heartbeats can outnumber the puts of large new keys.
+    The number of overwrites is not enough: they may be tiny, and the new keys large.
     """
     facts, counts = case.facts, case.facts.counts
     if facts.has_key_sizes and not facts.is_restarted:

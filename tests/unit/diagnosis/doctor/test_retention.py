@@ -87,9 +87,7 @@ def test_warning_is_a_paragraph_that_precedes_the_disarm_and_the_flags(retention
     report = text.write(doctor_page(evidence.capture, miniet.diagnose(evidence)))
     paragraphs = [" ".join(each.split()) for each in report.split("\n\n")]
     [place] = [n for n, each in enumerate(paragraphs) if "even a retention" in each]
-    assert re.fullmatch(
-        r"History outlasts .* NOSPACE stops writes\.", paragraphs[place]
-    )
+    assert re.fullmatch(r"History outlasts .* lowers the mean\.", paragraphs[place])
     assert paragraphs[place + 1] == "Then list the alarms:"
     assert "retention=" not in " ".join(paragraphs[:place])
 
@@ -287,8 +285,7 @@ def test_forecast_after_a_restart_needs_more_bytes_than_can_be_live(
 def test_time_under_nospace_does_not_lower_the_write_rate_unnoticed():
     report = page(at(filled(64, 31), 106))
     assert "(measured over 31 s)" in report
-    assert "The real rate can be far higher" in report
-    assert "The real rate" not in page(filled(64, 31, share=0.6))
+    assert "far too little: time without writes lowers the mean" in report
 
 
 def test_note_on_the_quota_names_a_retention_that_fits():
@@ -333,7 +330,8 @@ def test_retention_is_an_hour_if_the_write_rate_is_unknown():
         ("periodic", "72h", 10**5, "lower auto-compaction-retention to 1h."),
         ("periodic", "10m", 10**5, "retention, but keep at least 5 min."),
         ("periodic", "2m", 2000, "keeps 2 min of history. If that is still too much"),
-        ("periodic", "$(KEEP)", 10**5, "If it spans over 5 min, compact sooner"),
+        ("periodic", "$(KEEP)", 10**5, "If a shorter retention is set, keep that."),
+        ("periodic", "0h", 10**5, "mode=periodic --auto-compaction-retention=1h"),
         ("revision", "2m", 2000, "mode=periodic --auto-compaction-retention=2m"),
         ("revision", "10s", 10, "mode=periodic --auto-compaction-retention=10s"),
         (
