@@ -105,8 +105,8 @@ def regular_compaction(
     change = Change("", reason=fitting.forecast, warning=fitting.warning)
     value, chosen_s = format_seconds(fitting.seconds), chosen_retention_s(case)
     remedy = "write less or raise the quota" if has_filled else "write less"
-    still = f" If that is still too much, {remedy}."
-    last_resort = "" if fitting.warning else still
+    if_too_much = f" If that is too much, {remedy}."
+    last_resort = "" if fitting.warning else if_too_much
     if case.evidence.context.kubernetes:
         check = f"should compact every {floor}: check its --etcd-compaction-interval."
         text = "" if facts.compacts_regularly else f"kube-apiserver {check}"
@@ -131,7 +131,7 @@ def regular_compaction(
         ) + last_resort
     elif not chosen_s:
         sooner = f"If it spans over {floor}, compact sooner, but keep {floor}."
-        return Change(f"History is compacted regularly. {sooner}{still}")
+        return Change(f"History is compacted regularly. {sooner}{if_too_much}")
     else:
         if fitting.seconds < chosen_s:
             text = f" That may not fit the quota, so lower {_RETENTION} to {value}."

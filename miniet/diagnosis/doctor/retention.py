@@ -40,7 +40,7 @@ _SETTING = re.compile(r"compaction.?retention\W+(\d[\w.]*)", re.IGNORECASE)
 _AT_MEAN_RATE = "If writes continue at their mean rate since startup"
 _IF_OVERWRITING = "If clients keep overwriting keys at the mean rate since startup"
 _NO_FORECAST = "History may keep growing"
-_SETTINGS = re.compile(rf"{_AT_MEAN_RATE}.* the quota of (\S+ \w+).* keeps (.*), so ")
+_SETTINGS = re.compile(r"the quota of (\S+ \w+).* etcd keeps history for (.*), so ")
 """Captures the quota and the retention from a note that history may fill the quota."""
 
 
@@ -253,7 +253,7 @@ def growth_note(case: Case, findings: Sequence[Finding]) -> str:
     is_filling = 0 < quota <= facts.live_data_bytes + history
     if is_filling and any(map(warns_of_quota, findings)):
         return ""
-    if is_filling and _shows_growth(case):
+    if is_filling:
         fitting, advice = fitting_retention(case, quota), "write less or compact sooner"
         if _may_be_catching_up(case):
             advice = "run `miniet doctor --cluster` for a retention that fits"
@@ -264,7 +264,7 @@ def growth_note(case: Case, findings: Sequence[Finding]) -> str:
         elif fitting.forecast and fitting.seconds < retention:
             fits = "may still be too long" if fitting.warning else "fits"
             advice += f": a retention of {duration(fitting.seconds)} {fits}"
-        unsure = f"{_AT_MEAN_RATE}, history may fill the quota of {size(quota)}."
+        unsure = f"{_NO_FORECAST}, and may not fit the quota of {size(quota)}."
         keeps = f"etcd keeps history for {period}, so {advice}."
         return f"{fitting.forecast or unsure} {keeps}"
     if facts.uptime_s >= kept_s(case, retention):

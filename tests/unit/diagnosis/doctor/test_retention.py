@@ -130,7 +130,7 @@ def test_member_that_serves_txns_of_many_puts_knows_the_rate():
 
 def test_follower_that_may_be_catching_up_states_no_time_and_points_to_the_cluster():
     report = page(young_member("b"))
-    assert "history may fill the quota of 128.0 MiB. etcd keeps" in report
+    assert "may not fit the quota of 128.0 MiB. etcd keeps" in report
     assert "lower the retention, down to 5 min; then write less or raise" in report
     assert "`miniet doctor --cluster` for a retention that fits" in report
 
@@ -279,7 +279,8 @@ def test_forecast_after_a_restart_needs_more_bytes_than_can_be_live(
     flags = {"auto-compaction-retention": "1"}
     report = page(configured(replace(evidence, keys=keys), flags))
     assert ("has room for" in report) == is_forecast
-    assert ("History may keep growing" in report) != is_forecast
+    assert ("may not fit the quota of 256.0 MiB" in report) != is_forecast
+    assert "so write less or compact sooner" in report
 
 
 def test_time_under_nospace_does_not_lower_the_write_rate_unnoticed():
@@ -314,7 +315,7 @@ def test_cluster_report_has_one_forecast_from_a_member_that_knows_the_rate():
 
 def test_cluster_report_keeps_the_note_of_a_member_with_another_retention():
     report = cluster_report((8, 100, "5m"), (8, 100, "5m"), (8, 0, "168"))
-    assert re.search(r"may fill the quota.* 169.0 h .* \[c\]", report)
+    assert re.search(r"may not fit the quota.* 169.0 h .* \[c\]", report)
 
 
 def test_retention_is_an_hour_if_the_write_rate_is_unknown():
@@ -329,7 +330,7 @@ def test_retention_is_an_hour_if_the_write_rate_is_unknown():
         ("periodic", "168", 2000, "lower auto-compaction-retention to 5m."),
         ("periodic", "72h", 10**5, "lower auto-compaction-retention to 1h."),
         ("periodic", "10m", 10**5, "retention, but keep at least 5 min."),
-        ("periodic", "2m", 2000, "keeps 2 min of history. If that is still too much"),
+        ("periodic", "2m", 2000, "keeps 2 min of history. If that is too much"),
         ("periodic", "$(KEEP)", 10**5, "If a shorter retention is set, keep that."),
         ("periodic", "0h", 10**5, "mode=periodic --auto-compaction-retention=1h"),
         ("revision", "2m", 2000, "mode=periodic --auto-compaction-retention=2m"),
@@ -338,7 +339,7 @@ def test_retention_is_an_hour_if_the_write_rate_is_unknown():
             "revision",
             "1000",
             400,
-            "fewer revisions, but keep 5 min. If that is still",
+            "fewer revisions, but keep 5 min. If that is too much",
         ),
         ("revision", "1000", 330, "may not fit the quota. In that case, write less"),
         ("revision", "3h", 2000, "mode=periodic --auto-compaction-retention=5m"),
