@@ -129,7 +129,7 @@ class EtcdClient(Calls):
         revision = 0
         for answer in answers:
             revision = max(revision, int(answer.header.revision))
-            check_result("on_put", on_put(), function=on_put)
+            check_result("on_put", on_put())
         return revision
 
     def put_together(

@@ -5,7 +5,7 @@ import gc
 import threading
 import tracemalloc
 from asyncio.tasks import sleep
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
 from concurrent import futures
 from contextlib import (
     AbstractAsyncContextManager,
@@ -145,7 +145,7 @@ class AsyncServer(MemberServer):
         await self._restart()
         await asyncio.to_thread(self._clients.wait_out_backoff, self.client_urls[0])
 
-    def _restart_from_thread(self, restart: Callable[[], Awaitable[object]]) -> None:
+    def _restart_from_thread(self, restart: Awaitable[object]) -> None:
         """From another thread, run a restart on the server's loop and wait for it.
 
         Cancelling `asyncio.to_thread` does not end the thread, so the test may call
@@ -156,7 +156,7 @@ class AsyncServer(MemberServer):
             _is_in_restart.set(True)
             self._restart_task, self._is_stop_due = asyncio.current_task(), False
             try:
-                await restart()
+                await restart
             finally:
                 if self._is_stop_due:
                     await MemberServer.stop(self)

@@ -1,9 +1,8 @@
 """Inspects the `server` and `endpoint` arguments, without importing their classes."""
 
 import inspect
+from types import FunctionType, MethodType
 from typing import Any
-
-from miniet.common.callbacks import is_async
 
 
 def check_outage_arguments(
@@ -15,7 +14,7 @@ def check_outage_arguments(
         reads_keys: the caller also needs a blocking `dump`, which `AsyncServer` lacks.
     """
     has_endpoint = has_blocking(endpoint, "drop_connections")
-    would_await = is_async(getattr(server, "dump", None))
+    would_await = _is_async(getattr(server, "dump", None))
     is_usable = not would_await or (has_endpoint and not reads_keys)
     if not (is_usable and has_blocking(server, "statistics")):
         raise TypeError(
@@ -35,7 +34,14 @@ def has_blocking(value: Any, name: str) -> bool:
     ):
         return False  # the method needs an instance
     method = getattr(value, name, None)
-    return callable(method) and not is_async(method)
+    return callable(method) and not _is_async(method)
+
+
+def _is_async(method: Any) -> bool:
+    """Return whether a method is an `async def` with nothing wrapped around it."""
+    # Compare the types, because `isinstance` also accepts a proxy, which may block.
+    function = method.__func__ if type(method) is MethodType else method
+    return type(function) is FunctionType and inspect.iscoroutinefunction(function)
 
 
 def shown(value: object) -> str:

@@ -126,7 +126,7 @@ def check_cache(
     """
     __tracebackhide__ = True
     check_outage_arguments(server, endpoint, reads_keys=True)
-    check_function("read", read, may_yield=True)
+    check_function("read", read)
     check = _Check(normalized(history), server, endpoint, read, patience(timeout_s))
     try:
         check.run()
@@ -560,7 +560,7 @@ class _Check:
             try:
                 yield
             except (AssertionError, ValueError):
-                self._read()
+                check_result("read", self._read(), may_yield=True)
                 raise
         except Exception as error:
             steps = "\n    ".join(["The last steps:", *self._steps])

@@ -1,6 +1,6 @@
 """`check_history`: plays one history on the server or toy node of a user's test."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Coroutine, Iterable, Iterator
 from contextlib import AbstractContextManager, ExitStack
 from dataclasses import replace
 from itertools import zip_longest
@@ -65,8 +65,9 @@ def check_history(
         server: for an `AsyncServer`, call this function with `asyncio.to_thread`. A
             cluster must be new, because it keeps its revision after `reset`.
         after: called with the index of each request once it completes, so that you can
-            run your own code between requests. It must not be async or a generator.
-            Its result is ignored, so it must wait for a future that it starts.
+            run your own code between requests. It must do its work before it returns,
+            so it cannot be async or a generator function, and must wait for a future
+            that it starts.
         outage: returns a context manager that disconnects your client, such as
             `cannot_resume` or `compacted_before_watch`. The outage covers the last
             compaction and some writes that it discards, so that a watch cannot resume.
@@ -87,9 +88,9 @@ def check_history(
     __tracebackhide__ = True
     history = normalized(history)
     if after is not None:
-        check_function("after", after, advice="pass one that waits for its own work")
+        check_function("after", after)
     if outage is not None:
-        check_function("outage", outage, advice="use contextlib.contextmanager")
+        check_function("outage", outage)
     subject = subject_of(server, history, has_outage=outage is not None)
     _Check(history, subject, after, outage).run()
 
@@ -175,10 +176,10 @@ class _Check:
         if self._after and self._position == len(self._history):
             # The callback may write or compact now, because no request is left that
             # this could disturb.
-            check_result("after", self._after(position), function=self._after)
+            check_result("after", self._after(position))
         elif self._after:
             with self._interference.read_only_code():
-                check_result("after", self._after(position), function=self._after)
+                check_result("after", self._after(position))
 
     def _switch_outage(self) -> None:
         """Begin or end the outage, if that is due before the next request."""
@@ -240,8 +241,11 @@ def _checked_block(block: object) -> AbstractContextManager[object]:
     """Return the result of `outage`; raise `TypeError` if `with` cannot enter it."""
     if isinstance(block, AbstractContextManager):
         return block
+    if isinstance(block, Coroutine):
+        block.close()  # otherwise Python also warns that it was never awaited
     raise TypeError(
-        f"outage must return a context manager for a plain `with`, not {block!r:.80}"
+        f"outage must return a context manager for a plain `with`, not {block!r:.80}; "
+        "use contextlib.contextmanager"
     )
 
 

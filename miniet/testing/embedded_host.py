@@ -1,11 +1,12 @@
 """`EmbeddedHost`: what a check can learn from a server that the test has started."""
 
 from contextlib import suppress
+from inspect import isawaitable
 from typing import Any
 
 from miniet.client import EtcdClient
 from miniet.clock import monotonic
-from miniet.common.callbacks import check_result, is_async
+from miniet.common.callbacks import check_result
 from miniet.embedded.cluster.cluster import Cluster
 from miniet.embedded.cluster.member import Member
 from miniet.embedded.options import Options
@@ -43,15 +44,16 @@ class EmbeddedHost:
 
     @property
     def can_await_restart(self) -> bool:
-        """Whether `restart` is async, and can run on the server's event loop."""
-        restart = getattr(self._server, "restart", None)
-        return is_async(restart) and hasattr(self._owner, "_restart_from_thread")
+        """Whether the result of `restart` can be awaited on the server's event loop."""
+        has_restart = callable(getattr(self._server, "restart", None))
+        return has_restart and hasattr(self._owner, "_restart_from_thread")
 
     def restart(self, request: Restart) -> None:
-        if self.can_await_restart:
-            self._owner._restart_from_thread(self._server.restart)
+        result = self._server.restart()
+        if isawaitable(result) and self.can_await_restart:
+            self._owner._restart_from_thread(result)
         else:
-            check_result("server.restart", self._server.restart())
+            check_result("server.restart", result)
 
     def last_output(self) -> str | None:
         """Return a text if the server has crashed, or None if it is running.

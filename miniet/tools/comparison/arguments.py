@@ -30,10 +30,10 @@ _CONFIG_FIELDS = {
 
 
 def check_experiment(experiment: object) -> None:
-    """Raise `TypeError` unless the experiment is a plain or a generator function."""
+    """Raise `TypeError` unless the experiment is a function."""
     if not callable(experiment):
         raise TypeError(f"experiment must be a function, not {experiment!r:.80}")
-    check_function("experiment", experiment, may_yield=True)
+    check_function("experiment", experiment)
 
 
 def find_binary(etcd: str | os.PathLike[str], settings: Mapping[str, Any]) -> str:

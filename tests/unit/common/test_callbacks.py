@@ -1,4 +1,4 @@
-"""A function whose body would never run is rejected, and every other is accepted."""
+"""A callback that returns its work is rejected, and every other is accepted."""
 
 import asyncio
 from concurrent.futures import Future
@@ -47,30 +47,39 @@ class Awaitable:
         yield
 
 
+class BlockingProxy:
+    """Like a wrapt decorator, it forwards `__code__` and `__class__` to a function."""
+
+    def __init__(self, function):
+        self.__wrapped__ = function
+
+    def __getattr__(self, name):
+        return getattr(self.__wrapped__, name)
+
+    @property
+    def __class__(self):
+        return type(self.__wrapped__)
+
+    def __call__(self, *arguments):
+        return asyncio.run(self.__wrapped__(*arguments))
+
+
 class Timer(ContextDecorator):
     def __init__(self, position):
         pass
 
 
-REJECTED_BEFORE_A_CALL = {
+NOT_FUNCTIONS = {"context manager": contextmanager(generator)(0), "number": 5}
+REJECTED = {
     "async def": coroutine,
-    "generator": generator,
-    "async generator": async_generator,
+    "generator function": generator,
+    "async generator function": async_generator,
     "partial": partial(partial(coroutine)),
     "async __call__": AsyncCallable(),
     "async method": AsyncCallable().__call__,
     "AsyncMock": AsyncMock(),
-    "context manager": contextmanager(generator)(0),
-    "not callable": 5,
-}
-REJECTED_AFTER_A_CALL = {
     "coroutine": lambda position: coroutine(position),
     "generator": lambda position: generator(position),
-    "generator expression": lambda position: (each for each in range(position)),
-    "decorated generator expression": wraps(query)(lambda position: query(position)),
-    "decorator's generator expression": wraps(plain)(
-        lambda n: (plain(n) for _ in "ab")
-    ),
     "async generator": lambda position: async_generator(position),
     "awaitable": lambda position: Awaitable(),
     "@contextmanager": contextmanager(generator),
@@ -80,34 +89,36 @@ ACCEPTED = {
     "function": plain,
     "built-in": id,
     "wrapper that runs a coroutine": runs_the_coroutine,
+    "proxy that runs a coroutine": BlockingProxy(coroutine),
     "class": Timer,
     "returns a future": lambda position: Future(),
     "returns the results of a query": lambda position: query(position),
     "cached function that returns them": cache(lambda position: query(position)),
+    "returns its own generator expression": query,
     "returns an iterator": lambda position: iter([]),
+    "returns a list of generators": lambda position: [generator(position)],
     "Mock": Mock(spec=plain),
     "MagicMock": MagicMock(spec=plain),
     "autospec": create_autospec(plain),
 }
 
 
-@pytest.mark.parametrize("name", REJECTED_BEFORE_A_CALL)
-def test_function_that_cannot_run_is_rejected_without_calling_it(name):
-    with pytest.raises(TypeError, match=r"^after (must not be|takes a function)"):
-        check_function("after", REJECTED_BEFORE_A_CALL[name])
+@pytest.mark.parametrize("name", NOT_FUNCTIONS)
+def test_argument_that_is_not_a_function_is_rejected(name):
+    with pytest.raises(TypeError, match=r"^after takes a function"):
+        check_function("after", NOT_FUNCTIONS[name])
 
 
-@pytest.mark.parametrize("name", REJECTED_AFTER_A_CALL)
+@pytest.mark.parametrize("name", REJECTED)
 def test_function_that_returns_its_work_is_rejected(name):
-    function = REJECTED_AFTER_A_CALL[name]
     with pytest.raises(TypeError, match=r"^after returned an? "):
-        check_result("after", function(0), function=function)
+        check_result("after", REJECTED[name](0))
 
 
 @pytest.mark.parametrize("name", ACCEPTED)
 def test_function_that_runs_is_accepted(name):
     assert check_function("after", ACCEPTED[name]) is None
-    assert check_result("after", ACCEPTED[name](0), function=ACCEPTED[name]) is None
+    assert check_result("after", ACCEPTED[name](0)) is None
 
 
 def test_task_is_accepted_because_it_runs_by_itself():
@@ -120,7 +131,6 @@ def test_task_is_accepted_because_it_runs_by_itself():
 
 
 def test_caller_that_iterates_accepts_only_plain_generators():
-    check_function("read", generator, may_yield=True)
     check_result("read", generator(0), may_yield=True)
     with pytest.raises(TypeError, match="async"):
-        check_function("read", async_generator, may_yield=True)
+        check_result("read", async_generator(0), may_yield=True)

@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import contextmanager, nullcontext, suppress
+from functools import partial
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -19,9 +20,13 @@ from miniet.testing.api import Compact, Grant, OpenWatcher, Put, Restart
 from miniet.testing.embedded_host import EmbeddedHost
 from tests.conformance.disturbed_histories import running
 from tests.unit.common.test_callbacks import (
-    REJECTED_AFTER_A_CALL,
-    REJECTED_BEFORE_A_CALL,
+    ACCEPTED,
+    NOT_FUNCTIONS,
+    REJECTED,
+    BlockingProxy,
+    async_generator,
     coroutine,
+    generator,
 )
 from tests.unit.testing import example_caches
 
@@ -39,20 +44,34 @@ def async_server():
 
 
 @pytest.mark.parametrize("argument", ["after", "outage"])
-@pytest.mark.parametrize("name", REJECTED_BEFORE_A_CALL)
-def test_function_that_cannot_run_is_rejected_before_any_request(etcd, argument, name):
+@pytest.mark.parametrize("name", NOT_FUNCTIONS)
+def test_non_function_is_rejected_before_any_request(etcd, argument, name):
     with pytest.raises(TypeError, match=f"^{argument} "):
-        check_history([PUT], etcd, **{argument: REJECTED_BEFORE_A_CALL[name]})
+        check_history([PUT], etcd, **{argument: NOT_FUNCTIONS[name]})
     assert etcd.client().revision() == 1
 
 
 @pytest.mark.parametrize("length", [1, 2])
-@pytest.mark.parametrize("name", REJECTED_AFTER_A_CALL)
+@pytest.mark.parametrize("name", REJECTED)
 def test_after_that_returns_its_work_is_rejected_at_its_first_call(name, length):
     with miniet.ToyNode() as node:
         with pytest.raises(TypeError, match=r"^after returned"):
-            check_history([PUT] * length, node, after=REJECTED_AFTER_A_CALL[name])
+            check_history([PUT] * length, node, after=REJECTED[name])
         assert node.revision() == 2
+
+
+@pytest.mark.parametrize("name", ACCEPTED)
+def test_after_that_does_its_work_is_accepted(name):
+    with miniet.ToyNode() as node:
+        check_history([PUT] * 2, node, after=ACCEPTED[name])
+        assert node.revision() == 3
+
+
+@pytest.mark.filterwarnings("error")
+@pytest.mark.parametrize("function", [coroutine, generator, async_generator])
+def test_outage_that_returns_no_context_manager_is_rejected(etcd, function):
+    with pytest.raises(TypeError, match=r"outage must return .* use contextlib"):
+        check_history(WITH_OUTAGE, etcd, outage=partial(function, 0))
 
 
 def test_async_outage_is_rejected_by_name(async_server):
@@ -94,13 +113,13 @@ def test_check_cache_rejects_an_async_read_but_accepts_a_generator(etcd):
         etcd.second_endpoint() as second,
         example_caches.running(example_caches.Resuming, second.endpoint) as cache,
     ):
-        for read in coroutine, lambda: coroutine(0), {}:
-            with pytest.raises(TypeError, match=r"^read (must not|returned|takes)"):
+        for read in partial(coroutine, 0), lambda: coroutine(0), {}:
+            with pytest.raises(TypeError, match=r"^read (returned|takes)"):
                 check_cache([], etcd, second, read)
         check_cache([], etcd, second, pairs)
 
 
-@pytest.mark.parametrize("on_put", [coroutine, lambda: coroutine(0)])
+@pytest.mark.parametrize("on_put", [partial(coroutine, 0), lambda: coroutine(0)])
 def test_put_all_rejects_an_async_callback(etcd, on_put):
     with pytest.raises(TypeError, match=r"^on_put "):
         etcd.client().put_all([(b"a", b"1")], on_put=on_put)
@@ -123,6 +142,16 @@ def test_restart_is_performed_on_an_async_server():
             assert await etcd.dump() == {"a": "1"}
 
     asyncio.run(main())
+
+
+def test_restart_behind_a_blocking_proxy_is_performed(etcd):
+    async def restart():
+        restarts.append(etcd.restart())
+
+    restarts = []
+    wrapper = SimpleNamespace(client=etcd.client, restart=BlockingProxy(restart))
+    check_history([PUT, Restart(), PUT], wrapper)
+    assert len(restarts) == 1
 
 
 @pytest.mark.parametrize("is_cancelled", [False, True])
