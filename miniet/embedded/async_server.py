@@ -366,6 +366,11 @@ class AsyncServer(MemberServer):
         self._check_running()
         return self._faults.failure_times.copy()
 
+    def _revisions(self) -> tuple[int, int]:
+        self._check_running()
+        store = self._driver.engine.store
+        return store.compact_revision, store.current_revision
+
     async def drop_connections(self) -> None:
         """Drop all client connections once; see `Server.drop_connections`."""
         self._check_running()

@@ -321,6 +321,12 @@ class Controls(ABC):
         """
         return dict(self._link().probe(_PROBE_S, "_failure_times") or {})
 
+    def _revisions(self) -> tuple[int, int] | None:
+        """Return the compact and the current revision; None if the server is stuck."""
+        return cast(
+            "tuple[int, int] | None", self._link().probe(_PROBE_S, "_revisions")
+        )
+
     def drop_connections(self) -> None:
         """Drop all client connections once; open calls fail with UNAVAILABLE."""
         self._link().call("drop_connections")

@@ -117,7 +117,6 @@ class _Check:
         __tracebackhide__ = True
         self._interference.require_unused_leases()
         try:
-            self._switch_outage()
             for found in self._violations():
                 if found.issue not in _HARMLESS:
                     raise self._counterexample(self._explained(found))
@@ -135,6 +134,7 @@ class _Check:
     def _violations(self) -> Iterator[Violation]:
         __tracebackhide__ = True
         try:
+            self._switch_outage()
             yield from play(
                 self._history,
                 self._subject.target,
@@ -173,12 +173,8 @@ class _Check:
         self._interference.completed()
         self._position = position + 1
         self._switch_outage()
-        if self._after and self._position == len(self._history):
-            # The callback may write or compact now, because no request is left that
-            # this could disturb.
-            check_result("after", self._after(position))
-        elif self._after:
-            with self._interference.read_only_code():
+        if self._after:
+            with self._interference.user_code(is_read_only=True):
                 check_result("after", self._after(position))
 
     def _switch_outage(self) -> None:

@@ -2,7 +2,7 @@
 
 from contextlib import suppress
 from inspect import isawaitable
-from typing import Any
+from typing import Any, cast
 
 from miniet.client import EtcdClient
 from miniet.clock import monotonic
@@ -89,6 +89,15 @@ class EmbeddedHost:
         if self._options and (self._options.data_dir or self._options.snapshot):
             return "start a new one, with an empty data_dir and no snapshot"
         return "call reset() first"
+
+    def revisions(self) -> tuple[int, int] | None:
+        """Return the compact and the current revision; None if only a client can."""
+        with suppress(MinietError):  # it is not running, or is a real etcd
+            is_cluster = isinstance(self._owner, Cluster)
+            member = self._owner.leader if is_cluster else self._members[0]
+            if hasattr(member, "_revisions"):
+                return cast("tuple[int, int] | None", member._revisions())
+        return None
 
     def totals(self, counter: str) -> list[int]:
         """Return a counter of the test's actions, for the server and each member."""

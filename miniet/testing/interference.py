@@ -101,22 +101,27 @@ class Interference:
         self._sent_s, self._sent_monotonic_s = self._now_s(), monotonic()
 
     @contextmanager
-    def user_code(self) -> Iterator[None]:
-        """Record which of the history's leases appear or disappear during a block."""
-        before = self._present_leases()
-        yield
-        self._changed_by_user ^= before ^ self._present_leases()
-        self._mark_time()
+    def user_code(self, *, is_read_only: bool = False) -> Iterator[None]:
+        """Raise `ValueError` if the server loses revisions during a block.
 
-    @contextmanager
-    def read_only_code(self) -> Iterator[None]:
-        """Like `user_code`, but raise `ValueError` if the block writes or compacts."""
-        before = self._revision(self.model)
-        with self.user_code():
+        Also record which of the history's leases appear or disappear. After the last
+        request anything is allowed, because no request is left to disturb.
+
+        Args:
+            is_read_only: also raise if the block writes or compacts.
+        """
+        if self._completed_count == len(self._history):
             yield
+            return
+        before, leases = self._revision(self.model), self._present_leases()
+        yield
+        self._changed_by_user ^= leases ^ self._present_leases()
         after = self._revision(self.model)
         self._mark_time()
-        if after != before and None not in (before, after):
+        if after == before or None in (before, after):
+            return
+        is_behind = isinstance(after, int) and after < self.model.revision
+        if is_read_only or is_behind or after is Reason.FUTURE_REVISION:
             self._check_leases(used=set())
             self.check_writers(self.model)
             _reject_writer("has been reset")
@@ -209,6 +214,11 @@ class Interference:
         or in the future, return that `Reason`. Return None for any other error.
         """
         oldest = max(model.compact_revision, 1)
+        # The test's faults and recordings would apply to the read, so skip it if the
+        # server reports that nothing has changed.
+        compacted, current = self._subject.revisions() or (0, None)
+        if compacted <= oldest and current == model.revision:
+            return current
         read = Range(UNUSED_KEY, revision=oldest, count_only=True)
         found = self._target.send(read)
         if isinstance(found, Reason):
@@ -228,5 +238,6 @@ def _methods(request: Request) -> set[str]:
 def _reject_writer(problem: str) -> Never:
     raise ValueError(
         f"the server {problem}; during check_history, neither `after` nor another "
-        "client may write or compact, and automatic compaction must not run"
+        "client may write or compact, and automatic compaction must not run. The same "
+        "rule applies to `outage`"
     )

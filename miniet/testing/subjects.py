@@ -36,6 +36,8 @@ class Subject:
     now_s: returns the time on the clock that expires leases.
     failed_since: returns the gRPC methods whose injected errors have reached the
         check since a monotonic time.
+    revisions: returns the compact and the current revision without sending a request,
+        or None if that is not possible.
     """
 
     target: Target
@@ -47,6 +49,7 @@ class Subject:
     auth_record_sizes: Callable[[], list[int]] = list
     has_canceled_watchers: Callable[[], bool] = bool
     reset_totals: Callable[[], list[int]] = list
+    revisions: Callable[[], tuple[int, int] | None] = lambda: None
     has_other_clients: bool = False
 
 
@@ -136,5 +139,6 @@ def _of_server(server: Any, history: History) -> Subject:
         auth_record_sizes,
         lambda: host.totals("_canceled_total") != canceled_before,
         partial(host.totals, "_reset_total"),
+        host.revisions,
         has_other_clients=True,
     )

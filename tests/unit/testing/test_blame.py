@@ -3,7 +3,7 @@
 import os
 import signal
 import threading
-from contextlib import ExitStack, nullcontext
+from contextlib import ExitStack, contextmanager, nullcontext
 from random import Random
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -43,7 +43,7 @@ USERS = {"users": {"app": "secret"}, "bcrypt_cost": 4}
 
 
 def as_outage(action):
-    """Return an outage that runs an action. Unlike `after`, no read follows it."""
+    """Return an outage that runs an action when it begins."""
     return lambda: nullcontext(action())
 
 
@@ -105,11 +105,38 @@ def test_write_that_an_injected_error_repeats_is_blamed_on_the_test(etcd_factory
         check_history([PUT, DeleteRange("a")], etcd)
 
 
-def test_injected_error_in_the_read_around_after_is_not_taken_for_a_compaction():
-    with running("server") as (etcd, controls):
-        fail = once(0, lambda: controls.enter(etcd.failing("Range", "OUT_OF_RANGE")))
-        with pytest.raises(ValueError, match="into Range") as raised:
-            check_history([PUT, PUT], etcd, after=fail)
+KINDS = [
+    *("server", "process", "async"),
+    *(pytest.param(kind, marks=pytest.mark.extended) for kind in ("cluster", "member")),
+]
+
+
+@pytest.mark.parametrize("after", [None, id])
+@pytest.mark.parametrize("kind", KINDS)
+def test_range_faults_do_not_reach_a_history_without_a_range(kind, after):
+    @contextmanager
+    def outage():
+        member = getattr(server, "leader", server)
+        calls.append(controls.enter(member.recording("Range")))
+        controls.enter(member.failing("Range", "OUT_OF_RANGE"))
+        yield
+
+    calls = []
+    with running(kind) as (server, controls):
+        check_history(WITH_OUTAGE, server, outage=outage, after=after)
+        assert not calls[0]
+
+
+def test_injected_error_that_hides_a_write_is_not_taken_for_a_compaction():
+    def write_and_fail():
+        etcd.load({"other": "1"})
+        controls.enter(etcd.failing("Range", "OUT_OF_RANGE"))
+
+    with (
+        running("server") as (etcd, controls),
+        pytest.raises(ValueError, match="into Range") as raised,
+    ):
+        check_history([PUT, PUT], etcd, after=once(0, write_and_fail))
     assert str(raised.value).count("injected") == 1
 
 
@@ -196,6 +223,42 @@ def test_after_may_close_the_node_after_the_last_request():
 def test_reset_during_an_outage_is_blamed_on_the_test(etcd):
     with pytest.raises(ValueError, match="has been reset"):
         check_history(WITH_OUTAGE, etcd, outage=as_outage(etcd.reset))
+
+
+def stop_and_start(etcd):
+    etcd.stop()
+    etcd.start()
+
+
+def outage_that_restarts(etcd, step):
+    @contextmanager
+    def outage():
+        if step == "begin":
+            stop_and_start(etcd)
+        yield
+        if step == "end":
+            stop_and_start(etcd)
+
+    return outage
+
+
+@pytest.mark.parametrize("step", ["begin", "end"])
+def test_outage_that_stops_a_memory_only_server_is_blamed_on_the_test(step):
+    with miniet.Server() as etcd, pytest.raises(ValueError, match=r"reset;.*`outage`"):
+        check_history(WITH_OUTAGE, etcd, outage=outage_that_restarts(etcd, step))
+
+
+@pytest.mark.parametrize("step", ["begin", "end"])
+def test_outage_may_stop_and_start_a_server_that_keeps_its_data(tmp_path, step):
+    with miniet.Server(tmp_path) as etcd:
+        check_history(WITH_OUTAGE, etcd, outage=outage_that_restarts(etcd, step))
+        assert etcd.client().revision() == 5
+
+
+def test_outage_may_lose_the_data_after_the_last_request():
+    with miniet.Server() as etcd:
+        check_history(WITH_OUTAGE[:-1], etcd, outage=outage_that_restarts(etcd, "end"))
+        assert etcd.dump() == {}
 
 
 def test_reset_of_an_empty_server_does_not_hide_a_later_bug(monkeypatch):
