@@ -29,7 +29,7 @@ from miniet.embedded.faults import Faults
 from miniet.embedded.held_calls import AsyncHeldCalls
 from miniet.embedded.holds import AsyncHold
 from miniet.embedded.hosting.process import check_can_start
-from miniet.embedded.methods import Selector, calls_of
+from miniet.embedded.methods import Scope, Selector, calls_of
 from miniet.embedded.options import Options
 from miniet.embedded.own_clients import OwnClients
 from miniet.embedded.preload import preload_http, preload_tracer
@@ -43,6 +43,7 @@ from miniet.server.errors import NotRunningError, StartError
 from miniet.server.node import DataDir, MemberServer
 from miniet.server.settings.config import Config
 from miniet.server.transport.listening import Listening
+from miniet.watch.watcher import WatcherState
 
 if TYPE_CHECKING:
     from miniet.client.etcd import EtcdClient
@@ -354,9 +355,16 @@ class AsyncServer(MemberServer):
         attached = {self._driver.engine.lessor.lease_of(key) for key in keys}
         return time_travel.deferring_expiry(self._driver, leases | attached)
 
-    def _holding_catch_up(self) -> AbstractAsyncContextManager[None]:
+    def _count_watchers(self, scope: Scope) -> tuple[int, int]:
         self._check_running()
-        return self._faults.holding_catch_up()
+        watchers = self._faults.watchers(scope)
+        return len(watchers), sum(
+            each.state is WatcherState.SYNCED for each in watchers
+        )
+
+    def _holding_catch_up(self, scope: Scope) -> AbstractAsyncContextManager[None]:
+        self._check_running()
+        return self._faults.holding_catch_up(scope)
 
     async def _catch_up_one_revision(self) -> None:
         self._check_running()

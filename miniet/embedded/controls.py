@@ -15,6 +15,7 @@ from miniet.clock import monotonic
 from miniet.common.keys import to_bytes
 from miniet.embedded.arguments import decode_pairs, encode_pairs
 from miniet.embedded.hosting.link import Link
+from miniet.embedded.methods import Scope
 from miniet.embedded.own_clients import OwnClients
 from miniet.embedded.results import Failure, HeldCalls, Hold, Recording
 from miniet.embedded.second_endpoint import SecondEndpoint, proxy
@@ -305,12 +306,18 @@ class Controls(ABC):
         """Delay the expiry of `leases`, and of the leases of `keys`, during a block."""
         return self._link().within("_deferring_expiry", leases, keys)
 
-    def _holding_catch_up(self) -> AbstractContextManager[None]:
+    def _count_watchers(self, scope: Scope) -> tuple[int, int]:
+        """Return how many watchers of a scope get events, and how many are synced."""
+        return cast("tuple[int, int]", self._link().call("_count_watchers", scope))
+
+    def _holding_catch_up(
+        self, scope: Scope | None = None
+    ) -> AbstractContextManager[None]:
         """During a block, withhold past events from watchers that request them."""
-        return self._link().within("_holding_catch_up")
+        return self._link().within("_holding_catch_up", scope or Scope())
 
     def _catch_up_one_revision(self) -> None:
-        """During `_holding_catch_up`, send unsynced watchers one past revision."""
+        """During `_holding_catch_up`, send its scope's watchers one past revision."""
         self._link().call("_catch_up_one_revision")
 
     def _failure_times(self) -> dict[tuple[str, str], float]:

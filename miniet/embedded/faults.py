@@ -17,6 +17,7 @@ from miniet.embedded.holds import Holds
 from miniet.embedded.methods import (
     LASTING_STREAMS,
     UNREAD_STREAM,
+    Scope,
     Selector,
     calls_of,
     is_call,
@@ -31,6 +32,7 @@ from miniet.server.member.driver import Driver
 from miniet.server.rpc.calls import MethodCalls
 from miniet.server.rpc.rpc_errors import CallError, Code
 from miniet.server.transport.clients import Clients
+from miniet.watch.watcher import Watcher, WatcherState
 
 # Some clients classify errors by text, so these are texts that etcd sends.
 _MESSAGES = {
@@ -84,6 +86,7 @@ class Faults:
         self._black_hole: BlackHole | None = None
         self._had_black_hole = False  # since the last `clear`
         self._alarms: set[object] = set()
+        self._catch_up_scope = Scope()
         self._clear_count = 0
         self._intercept(LASTING_STREAMS)
 
@@ -203,9 +206,20 @@ class Faults:
         finally:
             self._failures.pop(failure, None)
 
+    def watchers(self, scope: Scope) -> list[Watcher]:
+        """Return the watchers in a scope, except those canceled as compacted."""
+        return [
+            watcher
+            for stream in self._driver.engine.watch.streams()
+            for watcher in stream.watchers()
+            if watcher.state is not WatcherState.COMPACTED
+            and scope.includes(stream.call, watcher.key, watcher.range_end)
+        ]
+
     @asynccontextmanager
-    async def holding_catch_up(self) -> AsyncIterator[None]:
+    async def holding_catch_up(self, scope: Scope) -> AsyncIterator[None]:
         """Let watchers start at past revisions, but withhold their past events."""
+        self._catch_up_scope = scope
         self._driver.may_catch_up.clear()
         try:
             yield
@@ -213,11 +227,14 @@ class Faults:
             self._driver.may_catch_up.set()
 
     async def catch_up_one_revision(self) -> None:
-        """During `holding_catch_up`, send unsynced watchers one past revision."""
+        """During `holding_catch_up`, send its scope's watchers one past revision."""
         watch, gate = self._driver.engine.watch, self._driver.may_catch_up
+        awaited = self.watchers(self._catch_up_scope)
 
         def positions() -> list[int]:
-            return [watcher.min_revision for watcher in watch.places.unsynced]
+            return [
+                each.min_revision for each in awaited if each in watch.places.unsynced
+            ]
 
         passes, before = watch._passes, positions()
         usual, passes.batch_revisions_max = passes.batch_revisions_max, 1
@@ -305,7 +322,9 @@ class Faults:
                 # This call, such as a lock request, may wait for a call that is queued
                 # behind it. Let the next call start now, to avoid a deadlock.
                 turn.close()
-            await self._fail(name, lambda each: each.selects(name, request), run)
+            await self._fail(
+                name, lambda each: each.selects(name, request, caller), run
+            )
             return await run()
 
     def _handle_stream(self, name: str, method: Any, stream: Any) -> Any:

@@ -12,6 +12,7 @@ UNNAMED = ""
 renewals that a follower forwards."""
 _FROM = re.compile(rb"^X-PeerURLs: *(\S+?)\r$", re.MULTILINE | re.IGNORECASE)
 _CHUNK_BYTES = 1 << 18
+_LOOKUP_S = 10.0
 
 
 class PeerGate:
@@ -84,11 +85,25 @@ class ClientGate:
         self._is_passing = threading.Event()
         self._is_passing.set()
         self._open: set[socket.socket] = set()
+        self._own_ports: set[bytes] = set()  # of its connections to the server
         self._proxy = _listen(port, self._serve)
 
     def port(self) -> int:
         """Return the port that it listens on."""
         return self._proxy.server_address[1]
+
+    def open_lookups(self) -> int:
+        """Respond to `is_proxied` on a new UDP port, and return that port."""
+
+        def serve() -> None:
+            while True:
+                port, asker = lookups.recvfrom(_CHUNK_BYTES)
+                lookups.sendto(b"y" if port in self._own_ports else b"n", asker)
+
+        lookups = socket.socket(type=socket.SOCK_DGRAM)
+        lookups.bind(("127.0.0.1", 0))
+        threading.Thread(target=serve, daemon=True).start()
+        return int(lookups.getsockname()[1])
 
     def set_faults(self, is_refusing: bool, is_silent: bool) -> None:
         """Set whether to drop current and new connections, and to hold back traffic."""
@@ -107,7 +122,7 @@ class ClientGate:
                 connection.shutdown(socket.SHUT_RDWR)
 
     def _serve(self, client: socket.socket) -> None:
-        ends = [client]
+        ends, own_port = [client], b""
         self._open.add(client)
         try:
             if self._is_refusing:
@@ -115,11 +130,22 @@ class ClientGate:
             with socket.create_connection(self._member) as member:
                 ends.append(member)
                 self._open.add(member)
+                self._own_ports.add(own_port := b"%d" % member.getsockname()[1])
                 for end in ends:
                     end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 _join(client, member, self._is_passing)
         finally:
             self._open.difference_update(ends)
+            self._own_ports.discard(own_port)
+
+
+def is_proxied(peer: str, lookup_port: int) -> bool:
+    """Ask a `ClientGate` whether a server's client, `host:port`, is that proxy."""
+    with socket.socket(type=socket.SOCK_DGRAM) as lookup:
+        lookup.settimeout(_LOOKUP_S)
+        lookup.connect(("127.0.0.1", lookup_port))
+        lookup.send(peer.rpartition(":")[2].encode())
+        return lookup.recv(1) == b"y"
 
 
 def _listen(port: int, serve: Callable[[socket.socket], None]) -> ThreadingTCPServer:

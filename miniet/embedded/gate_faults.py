@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
+from functools import cached_property
 
 from miniet.embedded.gates import Gates
 from miniet.embedded.own_clients import OwnClients
@@ -43,6 +44,11 @@ class GateFaults:
         """See `Server.drop_connections`."""
         self._gates.call(self._port, "drop")
         self.clients.disconnect()
+
+    @cached_property
+    def lookup_port(self) -> int:
+        """See `ClientGate.open_lookups`."""
+        return int(self._gates.call(self._port, "open_lookups"))
 
     def clear(self) -> None:
         """End all faults, and discard any data that `black_hole` has held back."""

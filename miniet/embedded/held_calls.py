@@ -32,8 +32,8 @@ class Turn:
     The next call starts when this one finishes or has to wait again.
     """
 
-    def __init__(self, caller: object) -> None:
-        self._caller = caller
+    def __init__(self, caller: Any) -> None:
+        self.caller = caller
         self._done = asyncio.Event()
 
     def step_aside(self) -> asyncio.Event:
@@ -44,8 +44,8 @@ class Turn:
         # While this call waits, cancel it if its client disconnects. Only JSON gateway
         # calls need to be told so. Detect them with `hasattr`, because `isinstance`
         # would need the gateway's module, which is imported lazily.
-        if hasattr(self._caller, "cancel_if_client_leaves"):
-            self._caller.cancel_if_client_leaves()
+        if hasattr(self.caller, "cancel_if_client_leaves"):
+            self.caller.cancel_if_client_leaves()
         self.close()
         self._done = asyncio.Event()
         return self._done
@@ -120,7 +120,7 @@ class AsyncHeldCalls:
     ) -> None:
         """Block a call until the release, if this hold selects it."""
         is_due = self._held_count != self._times and not self._is_released
-        is_held = is_due and self._selector.selects(method, request)
+        is_held = is_due and self._selector.selects(method, request, turn.caller)
         arrival.state = ": held" if is_held else ""
         if is_held:
             self._held_count += 1

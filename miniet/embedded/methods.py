@@ -1,11 +1,13 @@
 """`Selector`: chooses calls by their gRPC method and by the keys that they name."""
 
+from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from difflib import get_close_matches
 from typing import TYPE_CHECKING, Any, Self
 
 from miniet.common.keys import prefix_range, to_bytes
+from miniet.embedded.gate import is_proxied
 
 if TYPE_CHECKING:
     from miniet.server.rpc.calls import MethodCalls
@@ -57,19 +59,42 @@ def calls_of(calls: Mapping[str, "MethodCalls"], method: str) -> "MethodCalls":
 
 
 @dataclass(frozen=True, slots=True)
+class Scope:
+    """The watchers and calls that `check_cache` takes for the cache's.
+
+    They come through the second endpoint, and their range covers one of `keys`.
+
+    keys: sorted; if there are none, any range counts.
+    lookup_port: that of the endpoint's `ClientGate`; if None, any connection counts.
+    """
+
+    keys: tuple[bytes, ...] = ()
+    lookup_port: int | None = None
+
+    def includes(self, call: Any, key: bytes, range_end: bytes) -> bool:
+        """Return whether a range that a call reads or watches is in the scope."""
+        first = bisect_left(self.keys, key)
+        nearest = self.keys[first : first + 1]
+        covers = any(_overlap((each, b""), (key, range_end)) for each in nearest)
+        return (covers or not self.keys) and (
+            self.lookup_port is None or is_proxied(call.peer, self.lookup_port)
+        )
+
+
+@dataclass(frozen=True, slots=True)
 class Selector:
     """Selects calls for a fault or a recording; a field that is None matches all."""
 
     method: str | None
-    keys: _Interval | None
+    keys: _Interval | Scope | None
 
     @classmethod
-    def of(cls, method: str | None, key: str | bytes | None, prefix: bool) -> Self:
+    def of(cls, method: str | None, key: Any, prefix: bool) -> Self:
         """Build a selector; reject a key for a method whose requests have none."""
-        if key is None:
+        if key is None or isinstance(key, Scope):
             if prefix:
                 raise TypeError("prefix=True needs a key")
-            return cls(method, None)
+            return cls(method, key)
         if method is not None and method not in _KEYED:
             raise ValueError(
                 f"a {method} request has no key; key= works with {', '.join(_KEYED)}"
@@ -77,18 +102,20 @@ class Selector:
         key = to_bytes(key)
         return cls(method, prefix_range(key) if prefix else (key, b""))
 
-    def selects(self, method: str, request: Any) -> bool:
+    def selects(self, method: str, request: Any, call: Any = None) -> bool:
         """Return whether a call with this request is selected."""
-        return self.selects_call(method) or self.selects_request(method, request)
+        return self.selects_call(method) or self.selects_request(method, request, call)
 
     def selects_call(self, method: str) -> bool:
         """Return whether a call is selected by its method alone, not by keys."""
         return self.keys is None and self.method in (None, method)
 
-    def selects_request(self, method: str, request: Any) -> bool:
+    def selects_request(self, method: str, request: Any, call: Any = None) -> bool:
         """Return whether a request is selected by a key that it reads or writes."""
         if self.keys is None or self.method not in (None, method):
             return False
+        if isinstance(self.keys, Scope):
+            return any(self.keys.includes(call, *each) for each in _intervals(request))
         return method in _KEYED and any(
             _overlap(self.keys, named) for named in _intervals(request)
         )

@@ -75,6 +75,9 @@ class SecondEndpoint(_Endpoint):
         """Drop this endpoint's connections once; see `Server.drop_connections`."""
         self._faults.drop_connections()
 
+    def _lookup_port(self) -> int:
+        return self._faults.lookup_port
+
 
 class AsyncSecondEndpoint(_Endpoint):
     """The value of `async with etcd.second_endpoint()`; see `SecondEndpoint`."""

@@ -33,7 +33,9 @@ from miniet.testing.api import (
     DeleteRange,
     Grant,
     History,
+    Outcome,
     Put,
+    PutAnswer,
     Range,
     RangeAnswer,
     Reason,
@@ -43,8 +45,9 @@ from miniet.testing.api import (
     TxnAnswer,
 )
 from miniet.testing.arguments import check_outage_arguments
+from miniet.testing.cache_view import CacheView
 from miniet.testing.embedded_host import EmbeddedHost
-from miniet.testing.generator import has_default_data, operations_of
+from miniet.testing.generator import has_default_data, operations_of, puts_of
 from miniet.testing.model import in_range
 from miniet.testing.outages import (
     BACKOFF_ADVICE,
@@ -90,6 +93,9 @@ def check_cache(
     after each write between outages, the client must be watching, and the cache must
     match the server. The same history always gets the same outages.
 
+    A watcher or a Range is taken for the cache's if it comes through `endpoint`, and
+    covers a key that the history puts. The check ignores all others.
+
     If too few writes are left for an outage, the check repeats earlier writes. If all
     keys and values look like the defaults of `histories`, such as `a` and `v1`, it puts
     the filler key `-` instead. The check deletes only keys that the history deletes. In
@@ -119,8 +125,8 @@ def check_cache(
         AssertionError: the cache is wrong; the message lists the preceding steps.
         TypeError, ValueError: a request is invalid, as for `check_history`.
         TypeError: `read` is async, or `server` is not a `Server` or a cluster's member.
-        ValueError: an outage disconnected no client, or the server rejected a write
-            that the check added to the history.
+        ValueError: an outage disconnected no client, all of the history's puts failed,
+            or the server rejected a write that the check added to the history.
         InvalidRequestError: the server rejects a write as invalid or too large.
         RuntimeError: the call has blocked the cache's event loop.
     """
@@ -166,13 +172,18 @@ class _Check:
         self._remote = Remote(EmbeddedHost(server))
         self._writes = deque(each for each in history if isinstance(each, _WRITES))
         self._fillers = _fillers(history)
-        self._keys = {put.key for put in _puts(history)}
+        self._keys = {put.key for put in puts_of(history)}
         # The states that the history has given each key, in order.
         self._changes_by_key: dict[bytes, list[_Change]] = defaultdict(list)
         stored = self._data()
         for put in _plain_puts(history):
             if stored.get(put.key) == put.value:
                 self._changes_by_key[put.key] = [put]
+        # A history without puts can still delete keys that the server already has.
+        keys = self._keys - {UNUSED_KEY} or self._leases_and_keys()[1] - {UNUSED_KEY}
+        self._view = cast("Server", CacheView(server, endpoint, keys))
+        self._has_put = False  # whether one of the history's puts has succeeded
+        self._first_failure = ""  # of a put
         self._result: dict[bytes, Put] = {}  # the keys after the history's last write
         self._random = Random(repr(history))
         self._steps: list[str] = []
@@ -205,13 +216,14 @@ class _Check:
             for key in stored
             if in_range(key, each.key, each.range_end)
         }
-        return {put.lease for put in _puts(self._writes)}, self._keys | deleted
+        return {put.lease for put in puts_of(self._writes)}, self._keys | deleted
 
     def _run_outages(self) -> None:
         outages = [self._cannot_resume, self._compacted_before_watch, self._reconnect]
         self._random.shuffle(outages)
         with self._explained():
-            wait_for_watcher(self._server, self._endpoint, self._timeout_s)
+            watched = "the history's keys through the second endpoint"
+            wait_for_watcher(self._view, self._endpoint, self._timeout_s, watched)
         # A bug in resuming a watch can show in any outage. Start with an outage that
         # has no compaction, where such a bug is easiest to diagnose.
         if _may_only_create_keys([*self._writes]):
@@ -317,7 +329,7 @@ class _Check:
         with self._held_watch() as hold_next:
             self._compact(self._write(0, self._revision() + 2))
             hold_next()
-            if not is_watched(self._server):
+            if not is_watched(self._view):
                 write()
                 return
         # The client is already watching again, so its Watch probably has no start
@@ -329,7 +341,7 @@ class _Check:
         def write_and_compact() -> None:
             self._compact_writes(write)
             self._steps.append("the next Range fails")
-            faults.enter_context(self._server.failing("Range", times=1))
+            faults.enter_context(self._view.failing("Range", times=1))
 
         with ExitStack() as faults:
             self._write_after_list(write_and_compact)
@@ -371,7 +383,7 @@ class _Check:
 
     def _cannot_resume(self) -> None:
         failures = self._random.choice([0, 0, 1])
-        with self._server.failing("Range", times=failures), self._compared():
+        with self._view.failing("Range", times=failures), self._compared():
             self._steps.append("cannot_resume: the client is cut off")
             with self._outage(cannot_resume):
                 self._write_and_compact()
@@ -397,7 +409,7 @@ class _Check:
     # ---- connections
 
     def _outage(self, outage: Callable[..., _Block]) -> _Block:
-        return outage(self._server, self._endpoint, timeout_s=self._timeout_s)
+        return outage(self._view, self._endpoint, timeout_s=self._timeout_s)
 
     @contextmanager
     def _reconnection(
@@ -466,7 +478,7 @@ class _Check:
                 self._add(DeleteRange(put.key))
         elif self._writes:
             self._send_until_changed(self._revision)
-        else:  # none of the history's puts has succeeded
+        else:  # the history has no put that could be repeated
             self._add(self._fillers[0])
 
     def _has_pending_comparison(self) -> bool:
@@ -501,14 +513,32 @@ class _Check:
     def _send(self, write: Request) -> None:
         """Send one of the history's writes, and record its changes."""
         before = self._data()
-        self._remote.send(write)  # a history may have writes that fail
+        outcome = self._remote.send(write)  # a history may have writes that fail
         self._note(write)
+        self._require_a_put(write, outcome)
         after = self._data()
         for key in sorted(self._keys & (before.keys() - after.keys() - {UNUSED_KEY})):
             self._changes_by_key[key].append(DeleteRange(key))
         for key, value in sorted(after.items() - before.items()):
             if key in self._keys:  # Ignore keys that another client has put.
                 self._changes_by_key[key].append(Put(key, value))
+
+    def _require_a_put(self, write: Request, outcome: Outcome) -> None:
+        """After the history's last write, raise `ValueError` if all its puts failed."""
+        self._has_put |= _has_put(outcome)
+        if puts_of([write]) and not self._first_failure:
+            is_txn = isinstance(outcome, TxnAnswer)
+            reason = (
+                "its put is in a branch that did not run"
+                if is_txn
+                else describe(outcome)[0]
+            )
+            self._first_failure = f"{write!r:.200} ({reason})"
+        if self._first_failure and not (self._has_put or self._writes):
+            raise ValueError(
+                "no put of the history succeeded, so the cache was not checked; the "
+                f"first was {self._first_failure}"
+            )
 
     def _add(self, write: _Change) -> None:
         """Send a write that is not in the history; raise ValueError if it fails."""
@@ -581,7 +611,7 @@ class _Check:
             for key in sorted({*cached, *stored} - {UNUSED_KEY})
             if cached.get(key) != stored.get(key)
         ]
-        if not is_watched(self._server):
+        if not is_watched(self._view):
             faults.append(
                 "the client is not watching: it has no watcher, or each new one starts "
                 f"at a compacted revision. {BACKOFF_ADVICE}"
@@ -629,13 +659,14 @@ def _fillers(history: History) -> list[Put]:
     return [Put(UNUSED_KEY)] if has_default_data(puts) else puts
 
 
-def _puts(history: Iterable[Request]) -> list[Put]:
-    operations = (each for request in history for each in operations_of(request))
-    return [each for each in operations if isinstance(each, Put)]
+def _has_put(outcome: Outcome) -> bool:
+    if isinstance(outcome, TxnAnswer):
+        return any(map(_has_put, outcome.answers))
+    return isinstance(outcome, PutAnswer)
 
 
 def _plain_puts(history: History) -> list[Put]:
-    return [Put(put.key, put.value) for put in _puts(history) if not put.ignore_value]
+    return [Put(put.key, put.value) for put in puts_of(history) if not put.ignore_value]
 
 
 def _encoded(cache: Mapping[Any, Any]) -> dict[bytes, bytes]:

@@ -5,7 +5,7 @@ Hypothesis. The first option of each decision is the simplest.
 """
 
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import permutations
@@ -111,6 +111,12 @@ def operations_of(request: Request) -> Iterator[Request]:
             yield from operations_of(each)
     else:
         yield request
+
+
+def puts_of(history: Iterable[Request]) -> list[Put]:
+    """Return a history's puts, including those in all branches of its txns."""
+    operations = (each for request in history for each in operations_of(request))
+    return [each for each in operations if isinstance(each, Put)]
 
 
 def has_default_data(puts: Sequence[Put]) -> bool:

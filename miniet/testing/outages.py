@@ -23,6 +23,9 @@ BACKOFF_ADVICE = (
     "If the client's reconnect backoff grows with each outage, cap the backoff in this "
     "test, or raise timeout_s."
 )
+_BYPASS_ADVICE = (
+    "stop it from switching to the member list, which has the server's own address"
+)
 _POLL_S_MIN, _POLL_S_MAX = 0.002, 0.05
 _DELIVERY_S = 0.03
 """Time allowed for a response to reach the client, which the server cannot observe."""
@@ -37,6 +40,8 @@ def cannot_resume(
     If you write and compact inside the block, a client that resumes its watch has the
     watch canceled as compacted. A client that lists the keys after every disconnection
     avoids that cancellation; test such a client with `compacted_before_watch`.
+
+    The outage begins once the server has any watcher, whatever its key or endpoint.
 
     Args:
         timeout_s: the longest time to wait for the client at each step; 10 by default.
@@ -59,8 +64,8 @@ def _cut_off(
         if count and not eventually(lambda: _watcher_count(server) < count, timeout_s):
             raise ValueError(
                 "the outage reached no client: the watch does not use the second "
-                f"endpoint. Connect the client to {endpoint.endpoint}, and stop it "
-                "from switching to the member list, which has the server's own address"
+                f"endpoint. Connect the client to {endpoint.endpoint}, and "
+                f"{_BYPASS_ADVICE}"
             )
         yield
 
@@ -78,6 +83,9 @@ def compacted_before_watch(
     context manager yields a function that releases the held Watch and holds the next
     one. Call it after a compaction, and you can compact again between the client's list
     and its next Watch.
+
+    The first Watch to arrive is held, whatever its key or endpoint. While any other
+    watcher is active, the block does not wait for that Watch.
 
     Args:
         timeout_s: the longest time to wait for the client at each step; 10 by default.
@@ -151,14 +159,17 @@ def _await_watch(
 
 
 def wait_for_watcher(
-    server: "Server", endpoint: "SecondEndpoint", timeout_s: float | None = None
+    server: "Server",
+    endpoint: "SecondEndpoint",
+    timeout_s: float | None = None,
+    watched: str = "the server",
 ) -> None:
     """Wait until a client is watching; raise `ValueError` on timeout."""
     if not eventually(lambda: is_watched(server), timeout_s):
         raise ValueError(
-            "the outage would reach no client: nothing watched the server within "
+            f"the outage would reach no client: nothing watched {watched} within "
             f"{patience(timeout_s):g} s; start a client that watches through "
-            f"{endpoint.endpoint}"
+            f"{endpoint.endpoint}, and {_BYPASS_ADVICE}"
         )
 
 

@@ -6,8 +6,8 @@ from typing import Any
 from hypothesis import strategies as st
 
 from miniet.common.keys import to_bytes
-from miniet.testing.api import History
-from miniet.testing.generator import Generator
+from miniet.testing.api import History, Put
+from miniet.testing.generator import Generator, puts_of
 
 _KEYS_MAX, _KEY_DRAWS = 4, 8
 
@@ -81,7 +81,9 @@ def histories(
     if has_ending:
         generator.discard_a_revision(partial(_choose, draw), max_steps - len(steps))
     generator.finish()
-    if generator.is_compacted:
+    # `check_cache` rejects a history whose puts all fail. A plain put cannot fail.
+    plain = {Put(put.key, put.value) for put in puts_of(generator.history)}
+    if generator.is_compacted or (plain and plain.isdisjoint(generator.history)):
         generator.put()
     return generator.history
 

@@ -69,6 +69,7 @@ class WatchStream:
         "_outbox",
         "_refuses_negative",
         "_watchers",
+        "call",
         "fragment_bytes",
         "tick_interval_s",
     )
@@ -90,6 +91,8 @@ class WatchStream:
         self.fragment_bytes = fragment_bytes
         # Seconds between calls of `tick_progress`.
         self.tick_interval_s = tick_interval_s
+        # The server's object for the Watch call, which this package does not use.
+        self.call: object = None
         self._watchers: dict[int, Watcher] = {}
         # The search for a free id begins here, so automatic ids are not used twice.
         self._next_watch_id = 0
@@ -264,7 +267,7 @@ class WatchStream:
         """Remove all watchers and waiting responses; a second call does nothing."""
         if self._is_closed:
             return
-        self._is_closed = True
+        self._is_closed, self.call = True, None
         self._outbox.clear()
         self._host.remove_watchers(self._watchers.values())
         self._watchers.clear()

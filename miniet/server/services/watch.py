@@ -41,6 +41,7 @@ class WatchSource:
         # A large response that is being encoded; nothing else is sent meanwhile.
         self._preparing: asyncio.Task[list[bytes]] | None = None
         self.stream = driver.engine.watch.new_stream(self._on_output)
+        self.stream.call = call
 
     def take(self) -> Sequence[list[bytes]]:
         """Return a 1-tuple with the list of messages to send; () if there are none."""

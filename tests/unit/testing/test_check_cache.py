@@ -26,7 +26,7 @@ from miniet.testing import (
     outages,
 )
 from miniet.testing.api import Compact, Compare, DeleteRange, Grant, Put, Revoke, Txn
-from miniet.testing.generator import Generator, operations_of
+from miniet.testing.generator import Generator, operations_of, puts_of
 from tests.repository.docs.examples import ROOT
 from tests.unit.testing.example_caches import (
     CORRECT,
@@ -453,6 +453,44 @@ def test_leases_can_still_expire_after_check_cache_fails(etcd, second):
     assert etcd.statistics().lease.lease_count == 1
     etcd.advance(600)
     assert etcd.statistics().lease.lease_count == 0
+
+
+@pytest.mark.parametrize(
+    ("first", "reason"),
+    [
+        (Put("/app/a", "on", 7), "there is no such lease"),
+        (Put("/app/a", "v1", ignore_lease=True), "no value or lease to be kept"),
+        (Txn((), (), (Put("/app/a", "on"),)), "a branch that did not run"),
+        (Txn((), (Txn((), (Put("/app/a", "on", 7),)),)), "there is no such lease"),
+    ],
+)
+def test_history_whose_puts_all_fail_is_rejected(etcd, second, first, reason):
+    history = [DELETE_A, first, Put("/app/b", ignore_value=True), DELETE_ALL]
+    with (
+        running(Resuming, second.endpoint),
+        pytest.raises(ValueError, match=f"^no put .* first was .*/app/a.*{reason}"),
+    ):
+        check_cache(history, etcd, second, dict)
+    assert etcd.dump("/app/") == {}
+
+
+@pytest.mark.parametrize(
+    "last", [Put("/app/a", "on"), Txn((), (Txn((), (Put("/app/a", "on"),)),))]
+)
+def test_one_successful_put_is_enough_even_if_it_changes_no_value(etcd, second, last):
+    etcd.load({"/app/a": "on"})
+    with running(Resuming, second.endpoint) as cache:
+        check_cache([*IDLE, last], etcd, second, lambda: cache.data)
+    assert cache.data == {b"/app/a": b"on"}
+
+
+@settings(max_examples=200)
+@given(histories(max_steps=2, all_fields=True))
+def test_generated_history_never_has_only_puts_that_fail(history):
+    model = Model()
+    for request in history:
+        model.apply(request)
+    assert model.revision > 1 or not puts_of(history)
 
 
 def test_check_cache_raises_if_etcd_rejects_one_of_its_own_writes(etcd, second):

@@ -1,0 +1,198 @@
+"""Watchers other than the cache's do not change the result of `check_cache`."""
+
+import threading
+from contextlib import ExitStack, contextmanager, suppress
+from random import Random
+
+import pytest
+
+from miniet.client import ClientError, EtcdClient
+from miniet.client.watch import watcher_of
+from miniet.common.keys import prefix_range
+from miniet.embedded.methods import Scope
+from miniet.testing import check_cache, outages
+from tests.unit.testing.example_caches import (
+    CORRECT,
+    FAULTY,
+    IgnoresNotices,
+    ResumesFromTheHeader,
+    Resuming,
+    SkipsIfTheListFails,
+    WatchesFromNowAfterAList,
+    running,
+)
+from tests.unit.testing.test_check_cache import TABLE, assert_fails, result_of
+
+HISTORY, _ = TABLE["manual"]
+APP = prefix_range(b"/app/")
+OTHER_RANGES = [(b"/leader", b""), prefix_range(b"/config/"), (b"/app/leader", b"")]
+ROUTES = ["same stream", "same client", "same endpoint", "other endpoint", "direct"]
+STYLES = ["from now", "lists first", "from the start", "short-lived"]
+
+
+class Bystander(threading.Thread):
+    """Watches a range, and watches it again after any error."""
+
+    def __init__(self, client, keys, style):
+        super().__init__(daemon=True)
+        self.client, self.keys, self.style = client, keys, style
+        self.done, self.stream, self.errors = threading.Event(), None, []
+
+    def run(self):
+        while not self.done.wait(0.001):
+            try:
+                self.watch()
+            except (ClientError, ValueError) as error:
+                self.errors.append(error)
+
+    def watch(self):
+        start = 1 if self.style == "from the start" else 0
+        if self.style == "lists first":
+            start = self.client.range(*self.keys).header.revision + 1
+        create = watcher_of(*self.keys, start_revision=start)
+        with self.client.watch([create]) as self.stream:
+            while not self.stream.receive().canceled and self.style != "short-lived":
+                pass
+
+
+@contextmanager
+def watching(client, keys, style):
+    bystander = Bystander(client, keys, style)
+    bystander.start()
+    try:
+        yield bystander
+    finally:
+        bystander.done.set()
+        while bystander.is_alive():
+            with suppress(AttributeError):
+                bystander.stream.cancel()
+            bystander.join(0.01)
+
+
+def with_bystanders(kind, etcd, second, stack, seed):
+    """Return a cache class that starts from one to four other watchers of a seed."""
+    random = Random(seed)
+    routes = random.choices(ROUTES, k=random.choice([1, 1, 2, 4]))
+    shared = [watcher_of(*random.choice(OTHER_RANGES))] * routes.count("same stream")
+
+    class Accompanied(kind):
+        def start(self):
+            for route in routes:
+                if route != "same stream":
+                    stack.enter_context(self.bystander(route))
+            super().start()
+
+        def bystander(self, route):
+            client, keys = self.client, random.choice(OTHER_RANGES)
+            if route == "same endpoint":
+                client = stack.enter_context(EtcdClient(second.endpoint))
+            elif route != "same client":
+                way = etcd
+                if route == "other endpoint":
+                    way = stack.enter_context(etcd.second_endpoint())
+                client = stack.enter_context(EtcdClient(way.endpoint))
+                keys = random.choice([APP, APP, keys])
+            return watching(client, keys, random.choice(STYLES))
+
+        def watch(self, start):
+            own = watcher_of(*APP, start_revision=start)
+            self.stream = self.client.watch([*shared, own])
+            for _ in shared:
+                self.stream.receive()  # the other watcher's `created` response
+            self.stream.watcher_count = 1
+            return self.stream
+
+    return Accompanied
+
+
+@pytest.fixture
+def second(etcd):
+    with etcd.second_endpoint() as opened:
+        yield opened
+
+
+def runs(kinds, quick):
+    """Return ten runs of each cache, of which a few are not marked `slow`."""
+    return [
+        pytest.param(
+            kind, run, marks=[pytest.mark.slow] * (kind not in quick or run > 1)
+        )
+        for kind in kinds
+        for run in range(10)
+    ]
+
+
+@pytest.mark.parametrize(
+    ("kind", "run"),
+    runs(
+        FAULTY,
+        [
+            IgnoresNotices,
+            ResumesFromTheHeader,
+            SkipsIfTheListFails,
+            WatchesFromNowAfterAList,
+        ],
+    ),
+)
+def test_faulty_cache_fails(etcd, second, kind, run, monkeypatch):
+    with ExitStack() as stack:
+        kind = with_bystanders(kind, etcd, second, stack, f"{kind.__name__} {run}")
+        assert_fails(etcd, second, HISTORY, kind, monkeypatch)
+
+
+@pytest.mark.parametrize(("kind", "run"), runs(CORRECT, [Resuming]))
+def test_correct_cache_passes(etcd, second, kind, run):
+    with ExitStack() as stack:
+        kind = with_bystanders(kind, etcd, second, stack, f"{kind.__name__} {run}")
+        with running(kind, second.endpoint) as cache:
+            check_cache(HISTORY, etcd, second, lambda: cache.data)
+    assert etcd.dump(b"/app/") == result_of(HISTORY)
+
+
+def test_cache_is_recognized_by_a_server_in_a_child_process(etcd_factory, monkeypatch):
+    etcd = etcd_factory(process=True)
+    with etcd.second_endpoint() as second, watching(etcd.client(), APP, "from now"):
+        assert_fails(etcd, second, HISTORY, WatchesFromNowAfterAList, monkeypatch)
+
+
+def test_injected_range_errors_do_not_reach_the_tests_own_client(etcd, second):
+    def read():
+        etcd.client().range(*APP)
+        return cache.data
+
+    with running(Resuming, second.endpoint) as cache:
+        check_cache(HISTORY, etcd, second, read)
+    assert cache.data == {}
+
+
+def test_error_for_a_missing_cache_does_not_depend_on_other_watchers(etcd, second):
+    def message():
+        with pytest.raises(ValueError, match=r"nothing watched.*member list") as raised:
+            check_cache(HISTORY, etcd, second, dict, timeout_s=0)
+        return str(raised.value)
+
+    alone = message()
+    with etcd.client().watch("/app/", prefix=True), second.client().watch("/leader"):
+        assert outages.is_watched(etcd)
+        assert message() == alone
+    assert "the history's keys through the second endpoint" in alone
+
+
+@pytest.mark.parametrize(
+    ("key", "range_end", "is_included"),
+    [
+        (b"b", b"", True),
+        (b"d", b"", True),
+        (b"c", b"", False),
+        (b"a", b"b", False),
+        (b"a", b"c", True),
+        (b"c", b"d", False),
+        (b"c", b"\0", True),
+        (b"e", b"\0", False),
+        (b"", b"\0", True),
+    ],
+)
+def test_scope_includes_the_ranges_that_cover_one_of_its_keys(
+    key, range_end, is_included
+):
+    assert Scope((b"b", b"d")).includes(None, key, range_end) == is_included
