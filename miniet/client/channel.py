@@ -2,8 +2,10 @@
 
 import socket
 import ssl
+import threading
 from contextlib import suppress
 from pathlib import Path
+from traceback import walk_tb
 from typing import Any, cast
 
 import grpc
@@ -15,6 +17,8 @@ from miniet.client.patched import grpc_timeout
 
 _PROBE_TIMEOUT_S = 2.0
 _BACKOFF_S_MAX = 10.0
+_CLOSE_S_MAX = 0.1
+_LOCKING = "Condition.__enter__", "Condition.__exit__"
 _OPTIONS: list[tuple[str, Any]] = [
     ("grpc.max_send_message_length", -1),
     ("grpc.max_receive_message_length", -1),
@@ -60,6 +64,43 @@ def open_channel(
         grpc.ssl_channel_credentials(trusted, *shown),
         options=options,
     )
+
+
+class Closer:
+    """Closes channels, even after Ctrl-C. Use it as a `with` block around grpcio calls.
+
+    An exception from a signal handler can leave one of grpcio's locks held, or a call
+    unfinished. `Channel.close` then never returns.
+    """
+
+    _ORDINARY = grpc.RpcError, ValueError, StopIteration, GeneratorExit
+    _was_interrupted = False
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: Any, error: Any, trace: Any) -> None:
+        if error is None or isinstance(error, self._ORDINARY):
+            return
+        self._was_interrupted = True
+        # `with condition` keeps its lock if `__enter__` or `__exit__` is interrupted.
+        # Only this thread can release that lock, and the closing thread will need it.
+        for frame, _ in walk_tb(trace):
+            if frame.f_code.co_qualname in _LOCKING:
+                with suppress(RuntimeError):  # it was not held
+                    frame.f_locals["self"].release()
+        if kind is RuntimeError and isinstance(error.__context__, KeyboardInterrupt):
+            raise error.__context__  # an interrupted `Condition.wait` has lost its lock
+
+    def close(self, channel: grpc.Channel) -> None:
+        """Close a channel; after an interruption, wait only briefly for that."""
+        if not self._was_interrupted:
+            with self:
+                return channel.close()
+        with suppress(RuntimeError):  # no thread can start while Python exits
+            closing = threading.Thread(target=channel.close, daemon=True)
+            closing.start()
+            closing.join(_CLOSE_S_MAX)
 
 
 def wait_out_backoff(address: str) -> None:

@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 
 from miniet.client.calls import LONG_TIMEOUT_S as LONG_TIMEOUT_S
 from miniet.client.calls import Calls, Response, check_request, interval
-from miniet.client.channel import open_channel, why_unreachable
+from miniet.client.channel import Closer, open_channel, why_unreachable
 from miniet.client.credentials import NO_CREDENTIALS, Credentials
 from miniet.client.errors import ClientError, error_of
 from miniet.client.patched import check_threads, grpc_timeout
@@ -65,7 +65,7 @@ class EtcdClient(Calls):
         self.endpoint = credentials.endpoint(endpoint)
         self._timeout_s = timeout_s
         self._opened: grpc.Channel | None = self._open()
-        self._lock = threading.Lock()
+        self._lock, self._closer = threading.Lock(), Closer()
         self._metadata: tuple[tuple[str, str], ...] = ()  # the user's token
 
     def __enter__(self) -> Self:
@@ -80,8 +80,11 @@ class EtcdClient(Calls):
         self.close()
 
     def close(self) -> None:
-        """Close the connection and every stream on it."""
-        self._channel.close()
+        """Close the connection and every stream on it.
+
+        After Ctrl-C in a call, grpcio may be stuck, so this waits at most 0.1 s.
+        """
+        self._closer.close(self._channel)
 
     @property
     def _channel(self) -> grpc.Channel:
@@ -271,7 +274,12 @@ class EtcdClient(Calls):
     def _open_watch(self, creates: Iterable[rpc_pb2.WatchCreateRequest]) -> WatchStream:
         check_threads("watches")
         return WatchStream(
-            self._channel, creates, self._error, self._metadata, self._timeout_s
+            self._channel,
+            creates,
+            self._error,
+            self._metadata,
+            self._timeout_s,
+            self._closer,
         )
 
     def call(
@@ -320,9 +328,9 @@ class EtcdClient(Calls):
             request_serializer=methodcaller("SerializeToString"),
             response_deserializer=rpc_pb2.SnapshotResponse.FromString,
         )
-        parts = call(rpc_pb2.SnapshotRequest(), metadata=self._metadata)
         try:
-            yield from parts
+            with self._closer:
+                yield from call(rpc_pb2.SnapshotRequest(), metadata=self._metadata)
         except grpc.RpcError as error:
             raise self._error("Maintenance/Snapshot", error) from error
 
@@ -348,9 +356,10 @@ class EtcdClient(Calls):
 
     def _begin(self, call: Any, request: Message) -> "grpc.Future[Any]":
         timeout = grpc_timeout(self._timeout_s)
-        future: grpc.Future[Any] = call.future(
-            request, timeout=timeout, metadata=self._metadata
-        )
+        with self._closer:
+            future: grpc.Future[Any] = call.future(
+                request, timeout=timeout, metadata=self._metadata
+            )
         return future
 
     def _log_in(self) -> None:
@@ -385,7 +394,8 @@ class EtcdClient(Calls):
 
     def _answer(self, method: str, take: Callable[[], Response]) -> Response:
         try:
-            return take()
+            with self._closer:
+                return take()
         except grpc.RpcError as error:
             raise self._error(method, error) from error
 
@@ -445,7 +455,8 @@ class SharedClient(EtcdClient):
         """Stop using the connection for new calls; return a function that closes it."""
         with self._lock:
             channel, self._opened, self._metadata = self._opened, None, ()
-        return channel.close if channel is not None else lambda: None
+            closer, self._closer = self._closer, Closer()
+        return lambda: None if channel is None else closer.close(channel)
 
     def _error(self, method: str, error: grpc.RpcError) -> ClientError:
         if "Channel closed!" in (error.details() or ""):

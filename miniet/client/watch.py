@@ -9,6 +9,7 @@ from typing import Any, Self
 import grpc
 
 from miniet.client.calls import Event, event_of
+from miniet.client.channel import Closer
 from miniet.client.errors import ClientError, CompactedError
 from miniet.pb import rpc_pb2
 
@@ -42,6 +43,7 @@ class WatchStream:
         error_of: Callable[[str, grpc.RpcError], ClientError],
         metadata: tuple[tuple[str, str], ...] = (),
         timeout_s: float = 30.0,
+        closer: Closer | None = None,
     ) -> None:
         """Open the stream and request its watchers. Use `EtcdClient.watch` instead."""
         # Queuing None ends the request stream; do that only after the call has ended.
@@ -55,13 +57,15 @@ class WatchStream:
         self._timeout_s = timeout_s
         self._events: deque[Event] = deque()
         self.watcher_count = requests.qsize()
-        self._call: Any = channel.stream_stream(
-            "/etcdserverpb.Watch/Watch",
-            request_serializer=rpc_pb2.WatchRequest.SerializeToString,
-            response_deserializer=rpc_pb2.WatchResponse.FromString,
-        )(iter(requests.get, None), metadata=metadata)
-        if not self._call.add_callback(lambda: requests.put(None)):
-            requests.put(None)
+        self._closer = closer or Closer()
+        with self._closer:
+            self._call: Any = channel.stream_stream(
+                "/etcdserverpb.Watch/Watch",
+                request_serializer=rpc_pb2.WatchRequest.SerializeToString,
+                response_deserializer=rpc_pb2.WatchResponse.FromString,
+            )(iter(requests.get, None), metadata=metadata)
+            if not self._call.add_callback(lambda: requests.put(None)):
+                requests.put(None)
 
     def __enter__(self) -> Self:
         return self
@@ -132,7 +136,8 @@ class WatchStream:
     def receive(self) -> rpc_pb2.WatchResponse:
         """Wait for the next WatchResponse and return it."""
         try:
-            response: rpc_pb2.WatchResponse = next(self._call)
+            with self._closer:
+                response: rpc_pb2.WatchResponse = next(self._call)
             return response
         except grpc.RpcError as error:
             raise self._error_of("Watch/Watch", error) from error
@@ -141,4 +146,5 @@ class WatchStream:
 
     def cancel(self) -> None:
         """End the stream."""
-        self._call.cancel()
+        with self._closer:
+            self._call.cancel()
