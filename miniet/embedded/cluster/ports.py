@@ -3,8 +3,8 @@
 import atexit
 import random
 import socket
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
 
 from miniet.common.system import EPHEMERAL_PORT_MIN, reserve_port
 
@@ -34,6 +34,16 @@ def release_ports(ports: Iterable[int]) -> None:
     for port in [*ports]:
         if held := _held.pop(port, None):
             held.close()
+
+
+@contextmanager
+def keeping_reserved(ports: Iterable[int]) -> Iterator[None]:
+    """Keep the reservations of these ports during a block, even if it releases them."""
+    kept = {port: _held.pop(port) for port in ports if port in _held}
+    try:
+        yield
+    finally:
+        _held.update(kept)
 
 
 atexit.register(release_ports, _held)

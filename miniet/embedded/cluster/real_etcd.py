@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 from miniet.common.directories import TemporaryDirectory
 from miniet.embedded.cluster.cluster import Cluster
 from miniet.embedded.cluster.member import Member
-from miniet.embedded.cluster.ports import free_ports, release_ports
+from miniet.embedded.cluster.ports import free_ports, keeping_reserved, release_ports
 from miniet.embedded.gate_faults import GateFaults
 from miniet.embedded.gates import Gates
 from miniet.embedded.hosting.link import Listeners, ServerLink
@@ -108,12 +108,18 @@ class RealEtcd(Server):
             )
         check_can_start("etcd")
         self._reset_total += 1
-        self.stop()
-        self.start()
+        with keeping_reserved(_ports_of(self._listeners())):
+            self.stop()
+            self.start()
         self._clients.wait_out_backoff(self.client_urls[0])
 
     def _launch(self) -> ServerLink:
         return _Run(self._path, self._options, self._clients)
+
+
+def _ports_of(listeners: Listeners) -> list[int]:
+    urls = *listeners.client_urls, *listeners.metrics_urls
+    return [urlsplit(url).port or 0 for url in urls]
 
 
 class _Run(ServerLink):
@@ -166,6 +172,7 @@ class _Run(ServerLink):
         metrics_urls = self._with_ports(config.listen_metrics_urls)
         if previous is not None:
             urls, metrics_urls = previous.client_urls, previous.metrics_urls
+            self._to_close.callback(release_ports, _ports_of(previous))
         peers = self._with_ports(settings.get("listen_peer_urls", [_ANY_PORT]))
         settings |= {"listen_client_urls": urls, "listen_peer_urls": peers}
         if metrics_urls:

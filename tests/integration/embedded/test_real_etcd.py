@@ -4,6 +4,9 @@ import sys
 
 import pytest
 
+from miniet.common.system import reserve_port
+from miniet.embedded.cluster import ports
+from miniet.embedded.cluster.real_etcd import RealEtcd
 from tests.support.binaries import find_binary
 
 pytest_plugins = ["pytester"]
@@ -177,3 +180,20 @@ def test_etcd_binary_option_skips_tests_whose_custom_fixture_runs_miniet(pyteste
     result = pytester.runpytest_subprocess("-rs", "-o", f"etcd_binary={never_run}")
     result.assert_outcomes(skipped=1)
     result.stdout.fnmatch_lines(["SKIPPED *your etcd_server fixture runs miniet*"])
+
+
+def test_port_stays_reserved_during_a_reset_but_not_after_a_stop():
+    class Contested(RealEtcd):
+        def start(self):
+            if port:
+                with pytest.raises(OSError, match="in use"):
+                    reserve_port(port).close()
+            super().start()
+
+    port = None
+    with Contested(find_binary("etcd", "3.6") or pytest.skip("needs etcd 3.6")) as etcd:
+        port = etcd.port
+        etcd.reset()
+        etcd.reset()
+        assert etcd.port == port
+    assert port not in ports._held
