@@ -94,13 +94,17 @@ class Closer:
 
     def close(self, channel: grpc.Channel) -> None:
         """Close a channel; after an interruption, wait only briefly for that."""
-        if not self._was_interrupted:
-            with self:
-                return channel.close()
-        with suppress(RuntimeError):  # no thread can start while Python exits
-            closing = threading.Thread(target=channel.close, daemon=True)
-            closing.start()
-            closing.join(_CLOSE_S_MAX)
+        try:
+            if not self._was_interrupted:
+                with self:
+                    channel.close()
+        finally:
+            if self._was_interrupted:
+                # A stuck thread also keeps the channel's finalizer from hanging.
+                closing = threading.Thread(target=channel.close, daemon=True)
+                with suppress(RuntimeError):  # no thread can start while Python exits
+                    closing.start()
+                    closing.join(_CLOSE_S_MAX)
 
 
 def wait_out_backoff(address: str) -> None:

@@ -22,17 +22,19 @@ class SlowClient(EtcdClient):
         """Send a range request; return a function that reads the RangeResponse."""
         # Call Range as a streaming method, so that the response stays unread. gRPC
         # would read a unary response immediately.
-        responses: Any = self._channel.unary_stream(
+        call: Any = self._channel.unary_stream(
             "/etcdserverpb.KV/Range",
             request_serializer=rpc_pb2.RangeRequest.SerializeToString,
             response_deserializer=rpc_pb2.RangeResponse.FromString,
-        )(request, metadata=self._metadata)
-        self._last_range = responses
+        )
+        with self._closer:
+            responses = self._last_range = call(request, metadata=self._metadata)
         return lambda: self._answer("KV/Range", lambda: next(responses))
 
     def wait_for_range(self) -> None:
         """Wait until the server has built its response to the last `send_range`."""
-        self._last_range.initial_metadata()
+        with self._closer:
+            self._last_range.initial_metadata()
 
     def _open(self) -> grpc.Channel:
         return open_channel(self.endpoint, self.credentials, has_fixed_window=True)

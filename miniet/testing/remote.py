@@ -9,7 +9,7 @@ from typing import Any, Protocol
 import grpc
 
 from miniet.client import ClientError, EtcdClient
-from miniet.client.channel import open_channel
+from miniet.client.channel import Closer, open_channel
 from miniet.client.etcd import STALE_TOKEN
 from miniet.clock import monotonic
 from miniet.compat.deprecated import keep_old_names
@@ -198,13 +198,19 @@ class _Stream:
         self._channel = open_channel(
             client.endpoint, client.credentials, has_fixed_window=True
         )
-        self._call: Any = self._channel.stream_stream(
-            "/etcdserverpb.Watch/Watch",
-            rpc_pb2.WatchRequest.SerializeToString,
-            rpc_pb2.WatchResponse.FromString,
-        )(iter(self._requests.get, None), metadata=metadata)
+        self._closer = Closer()
         self._reader = threading.Thread(target=self._read, daemon=True)
-        self._reader.start()
+        try:
+            with self._closer:
+                self._call: Any = self._channel.stream_stream(
+                    "/etcdserverpb.Watch/Watch",
+                    rpc_pb2.WatchRequest.SerializeToString,
+                    rpc_pb2.WatchResponse.FromString,
+                )(iter(self._requests.get, None), metadata=metadata)
+                self._reader.start()
+        except BaseException:
+            self._closer.close(self._channel)
+            raise
 
     def _read(self) -> None:
         try:
@@ -243,11 +249,12 @@ class _Stream:
             return None
 
     def close(self) -> None:
-        self._call.cancel()
+        with self._closer:
+            self._call.cancel()
         self._requests.put(None)
         self._is_reading.set()
         self._reader.join()
-        self._channel.close()
+        self._closer.close(self._channel)
 
 
 def _token(client: EtcdClient) -> tuple[tuple[str, str], ...]:

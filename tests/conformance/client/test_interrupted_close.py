@@ -8,13 +8,16 @@ from types import SimpleNamespace
 import pytest
 
 from miniet.client import ClientError, EtcdClient
+from miniet.client.channel import Closer
 
 # An interrupted grpcio leaves threads behind, so this runs in a process of its own.
 PROGRAM = """
 import sys
 from contextlib import suppress
 from itertools import count
+from unittest.mock import Mock
 from miniet.client import ClientError, EtcdClient, channel
+from miniet.testing.remote import _Stream
 
 PLACES = [
     ("Condition.__enter__", "c_return"),
@@ -61,6 +64,7 @@ print(step)
         ("client.put_all([(b'a', b'1')] * 3)", "returned"),
         ("client.result(client.begin_range(b'a'))", "returned"),
         ("client.get('a')", "closed"),
+        ("_Stream(Mock(), client, 1).close()", "returned"),
     ],
 )
 def test_with_block_ends_after_an_interruption_at_any_lock(etcd, call, then):
@@ -87,3 +91,15 @@ def test_uninterrupted_close_finishes_on_the_callers_thread(etcd):
             close=lambda: threads.append(threading.current_thread())
         )
     assert threads == [threading.current_thread()]
+
+
+def test_interrupted_close_is_continued_on_another_thread():
+    def close():
+        if threading.current_thread() is caller:
+            raise KeyboardInterrupt
+        is_closed.set()
+
+    caller, is_closed = threading.current_thread(), threading.Event()
+    with pytest.raises(KeyboardInterrupt):
+        Closer().close(SimpleNamespace(close=close))
+    assert is_closed.wait(10)
