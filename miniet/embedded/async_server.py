@@ -374,10 +374,13 @@ class AsyncServer(MemberServer):
         self._check_running()
         return self._faults.failure_times.copy()
 
-    def _revisions(self) -> tuple[int, int]:
+    def _is_at(self, revision: int, compacted_max: int) -> bool:
         self._check_running()
         store = self._driver.engine.store
-        return store.compact_revision, store.current_revision
+        return (
+            store.current_revision == revision
+            and store.compact_revision <= compacted_max
+        )
 
     async def drop_connections(self) -> None:
         """Drop all client connections once; see `Server.drop_connections`."""

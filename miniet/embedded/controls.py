@@ -328,11 +328,9 @@ class Controls(ABC):
         """
         return dict(self._link().probe(_PROBE_S, "_failure_times") or {})
 
-    def _revisions(self) -> tuple[int, int] | None:
-        """Return the compact and the current revision; None if the server is stuck."""
-        return cast(
-            "tuple[int, int] | None", self._link().probe(_PROBE_S, "_revisions")
-        )
+    def _is_at(self, revision: int, compacted_max: int) -> bool:
+        """Return whether the store is at `revision`, and within `compacted_max`."""
+        return bool(self._link().probe(_PROBE_S, "_is_at", revision, compacted_max))
 
     def drop_connections(self) -> None:
         """Drop all client connections once; open calls fail with UNAVAILABLE."""

@@ -182,6 +182,11 @@ class _Check:
         # A history without puts can still delete keys that the server already has.
         keys = self._keys - {UNUSED_KEY} or self._leases_and_keys()[1] - {UNUSED_KEY}
         self._view = cast("Server", CacheView(server, endpoint, keys))
+        self._watched = (
+            f"a key of the history, such as {key_text(min(keys))},"
+            if keys
+            else "the server"
+        )
         self._has_put = False  # whether one of the history's puts has succeeded
         self._first_failure = ""  # of a put
         self._result: dict[bytes, Put] = {}  # the keys after the history's last write
@@ -222,7 +227,7 @@ class _Check:
         outages = [self._cannot_resume, self._compacted_before_watch, self._reconnect]
         self._random.shuffle(outages)
         with self._explained():
-            watched = "the history's keys through the second endpoint"
+            watched = f"{self._watched} through the second endpoint"
             wait_for_watcher(self._view, self._endpoint, self._timeout_s, watched)
         # A bug in resuming a watch can show in any outage. Start with an outage that
         # has no compaction, where such a bug is easiest to diagnose.

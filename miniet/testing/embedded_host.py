@@ -2,7 +2,7 @@
 
 from contextlib import suppress
 from inspect import isawaitable
-from typing import Any, cast
+from typing import Any
 
 from miniet.client import EtcdClient
 from miniet.clock import monotonic
@@ -90,14 +90,20 @@ class EmbeddedHost:
             return "start a new one, with an empty data_dir and no snapshot"
         return "call reset() first"
 
-    def revisions(self) -> tuple[int, int] | None:
-        """Return the compact and the current revision; None if only a client can."""
+    def is_at(self, revision: int, compacted_max: int | None) -> bool:
+        """Return True if the server is at a revision, and no Range is needed to see it.
+
+        Args:
+            compacted_max: the highest allowed compact revision; None allows any.
+        """
         with suppress(MinietError):  # it is not running, or is a real etcd
             is_cluster = isinstance(self._owner, Cluster)
             member = self._owner.leader if is_cluster else self._members[0]
-            if hasattr(member, "_revisions"):
-                return cast("tuple[int, int] | None", member._revisions())
-        return None
+            if hasattr(member, "_is_at"):
+                return bool(member._is_at(revision, compacted_max or revision))
+            if compacted_max is None:
+                return self.client().status().header.revision == revision
+        return False
 
     def totals(self, counter: str) -> list[int]:
         """Return a counter of the test's actions, for the server and each member."""

@@ -10,6 +10,7 @@ that disappears without one of these causes is still the server's fault.
 
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Never
 
 from miniet.clock import monotonic
@@ -113,10 +114,11 @@ class Interference:
         if self._completed_count == len(self._history):
             yield
             return
-        before, leases = self._revision(self.model), self._present_leases()
+        revision = partial(self._revision, self.model, may_compact=not is_read_only)
+        before, leases = revision(), self._present_leases()
         yield
         self._changed_by_user ^= leases ^ self._present_leases()
-        after = self._revision(self.model)
+        after = revision()
         self._mark_time()
         if after == before or None in (before, after):
             return
@@ -124,7 +126,10 @@ class Interference:
         if is_read_only or is_behind or after is Reason.FUTURE_REVISION:
             self._check_leases(used=set())
             self.check_writers(self.model)
-            _reject_writer("has been reset")
+            raise ValueError(
+                "the server has been reset, or stopped without a data_dir; `after` and "
+                "`outage` must keep its data, as restart() does"
+            )
 
     # ---- causes of a wrong response to the next request
 
@@ -207,18 +212,18 @@ class Interference:
     def _present_leases(self) -> set[int]:
         return self._used and self._used & self._list_leases()
 
-    def _revision(self, model: Model) -> int | Reason | None:
+    def _revision(self, model: Model, may_compact: bool = False) -> int | Reason | None:
         """Return the server's current revision, by reading at the compact revision.
 
         The compact revision is that of `model`. If the server rejects it as compacted
         or in the future, return that `Reason`. Return None for any other error.
+        With `may_compact`, a later compaction need not be noticed.
         """
         oldest = max(model.compact_revision, 1)
         # The test's faults and recordings would apply to the read, so skip it if the
         # server reports that nothing has changed.
-        compacted, current = self._subject.revisions() or (0, None)
-        if compacted <= oldest and current == model.revision:
-            return current
+        if self._subject.is_at(model.revision, None if may_compact else oldest):
+            return model.revision
         read = Range(UNUSED_KEY, revision=oldest, count_only=True)
         found = self._target.send(read)
         if isinstance(found, Reason):

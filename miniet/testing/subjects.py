@@ -36,8 +36,7 @@ class Subject:
     now_s: returns the time on the clock that expires leases.
     failed_since: returns the gRPC methods whose injected errors have reached the
         check since a monotonic time.
-    revisions: returns the compact and the current revision without sending a request,
-        or None if that is not possible.
+    is_at: see `EmbeddedHost.is_at`.
     """
 
     target: Target
@@ -49,7 +48,7 @@ class Subject:
     auth_record_sizes: Callable[[], list[int]] = list
     has_canceled_watchers: Callable[[], bool] = bool
     reset_totals: Callable[[], list[int]] = list
-    revisions: Callable[[], tuple[int, int] | None] = lambda: None
+    is_at: Callable[[int, int | None], bool] = lambda *_: False
     has_other_clients: bool = False
 
 
@@ -139,6 +138,6 @@ def _of_server(server: Any, history: History) -> Subject:
         auth_record_sizes,
         lambda: host.totals("_canceled_total") != canceled_before,
         partial(host.totals, "_reset_total"),
-        host.revisions,
+        host.is_at,
         has_other_clients=True,
     )

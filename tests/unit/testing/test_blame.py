@@ -127,6 +127,13 @@ def test_range_faults_do_not_reach_a_history_without_a_range(kind, after):
         assert not calls[0]
 
 
+@pytest.mark.parametrize("fault", ["failing", "holding_calls"])
+def test_range_fault_as_an_outage_does_not_reach_the_check_of_a_wrapper(etcd, fault):
+    wrapper = SimpleNamespace(client=lambda: etcd.client())
+    check_history(WITH_OUTAGE, wrapper, outage=lambda: getattr(etcd, fault)("Range"))
+    assert etcd.client().revision() == 5
+
+
 def test_injected_error_that_hides_a_write_is_not_taken_for_a_compaction():
     def write_and_fail():
         etcd.load({"other": "1"})
@@ -242,10 +249,13 @@ def outage_that_restarts(etcd, step):
     return outage
 
 
+@pytest.mark.parametrize("is_wrapped", [False, True])
 @pytest.mark.parametrize("step", ["begin", "end"])
-def test_outage_that_stops_a_memory_only_server_is_blamed_on_the_test(step):
-    with miniet.Server() as etcd, pytest.raises(ValueError, match=r"reset;.*`outage`"):
-        check_history(WITH_OUTAGE, etcd, outage=outage_that_restarts(etcd, step))
+def test_outage_that_loses_the_data_is_blamed_on_the_test(step, is_wrapped):
+    with miniet.Server() as etcd:
+        server = SimpleNamespace(client=lambda: etcd.client()) if is_wrapped else etcd
+        with pytest.raises(ValueError, match="without a data_dir"):
+            check_history(WITH_OUTAGE, server, outage=outage_that_restarts(etcd, step))
 
 
 @pytest.mark.parametrize("step", ["begin", "end"])
