@@ -183,7 +183,7 @@ class _Check:
         keys = self._keys - {UNUSED_KEY} or self._leases_and_keys()[1] - {UNUSED_KEY}
         self._view = cast("Server", CacheView(server, endpoint, keys))
         self._watched = (
-            f"a key of the history, such as {key_text(min(keys))},"
+            f"a key of the history, such as {_text(min(keys))},"
             if keys
             else "the server"
         )

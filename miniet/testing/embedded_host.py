@@ -1,6 +1,7 @@
 """`EmbeddedHost`: what a check can learn from a server that the test has started."""
 
 from contextlib import suppress
+from functools import partial
 from inspect import isawaitable
 from typing import Any
 
@@ -11,6 +12,7 @@ from miniet.embedded.cluster.cluster import Cluster
 from miniet.embedded.cluster.member import Member
 from miniet.embedded.options import Options
 from miniet.errors import MinietError
+from miniet.pb.rpc_pb2 import StatusRequest, StatusResponse
 from miniet.testing.api import Restart
 from miniet.testing.model import Model
 from miniet.testing.space import compaction_batches
@@ -18,6 +20,7 @@ from miniet.testing.space import compaction_batches
 EXIT_S = 1.0
 """After a failed request, how long to wait for the server's process to exit. A crashing
 server closes its connections a moment before it exits."""
+_STATUS_S = 2.0
 
 
 class EmbeddedHost:
@@ -90,19 +93,30 @@ class EmbeddedHost:
             return "start a new one, with an empty data_dir and no snapshot"
         return "call reset() first"
 
-    def is_at(self, revision: int, compacted_max: int | None) -> bool:
-        """Return True if the server is at a revision, and no Range is needed to see it.
+    def is_at(self, revision: int, compacted_max: int) -> bool | None:
+        """Ask miniet whether it is at a revision, and within `compacted_max`.
 
-        Args:
-            compacted_max: the highest allowed compact revision; None allows any.
+        This sends no request. Return None if only a request could tell.
         """
         with suppress(MinietError):  # it is not running, or is a real etcd
             is_cluster = isinstance(self._owner, Cluster)
             member = self._owner.leader if is_cluster else self._members[0]
             if hasattr(member, "_is_at"):
-                return bool(member._is_at(revision, compacted_max or revision))
-            if compacted_max is None:
-                return self.client().status().header.revision == revision
+                # A mock has every method, but does not return True.
+                return member._is_at(revision, compacted_max) is True
+        return None
+
+    def is_wiped(self) -> bool:
+        """Return whether the server is memory-only and at revision 1; send no Range."""
+        has_data_dir = self._options and self._options.data_dir
+        if has_data_dir or isinstance(self._owner, Cluster | Member):
+            return False  # only a bug can take such a server back to revision 1
+        if (is_empty := self.is_at(1, 1)) is not None:
+            return is_empty
+        with suppress(MinietError):
+            call = partial(self.client().call, timeout_s=_STATUS_S)
+            status = call("Maintenance/Status", StatusRequest(), StatusResponse)
+            return bool(status.header.revision == 1)
         return False
 
     def totals(self, counter: str) -> list[int]:

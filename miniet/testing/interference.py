@@ -10,7 +10,6 @@ that disappears without one of these causes is still the server's fault.
 
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from functools import partial
 from typing import Never
 
 from miniet.clock import monotonic
@@ -103,7 +102,7 @@ class Interference:
 
     @contextmanager
     def user_code(self, *, is_read_only: bool = False) -> Iterator[None]:
-        """Raise `ValueError` if the server loses revisions during a block.
+        """Raise `ValueError` if the server loses its data during a block.
 
         Also record which of the history's leases appear or disappear. After the last
         request anything is allowed, because no request is left to disturb.
@@ -114,16 +113,16 @@ class Interference:
         if self._completed_count == len(self._history):
             yield
             return
-        revision = partial(self._revision, self.model, may_compact=not is_read_only)
-        before, leases = revision(), self._present_leases()
+        model, is_wiped = self.model, self._subject.is_wiped
+        before = self._revision(model) if is_read_only else model.revision
+        had_data = is_read_only or not is_wiped()
+        leases = self._present_leases()
         yield
         self._changed_by_user ^= leases ^ self._present_leases()
-        after = revision()
+        may_differ = is_read_only or (had_data and is_wiped())
+        after = self._revision(model) if may_differ else before
         self._mark_time()
-        if after == before or None in (before, after):
-            return
-        is_behind = isinstance(after, int) and after < self.model.revision
-        if is_read_only or is_behind or after is Reason.FUTURE_REVISION:
+        if after != before and None not in (before, after):
             self._check_leases(used=set())
             self.check_writers(self.model)
             raise ValueError(
@@ -212,17 +211,16 @@ class Interference:
     def _present_leases(self) -> set[int]:
         return self._used and self._used & self._list_leases()
 
-    def _revision(self, model: Model, may_compact: bool = False) -> int | Reason | None:
+    def _revision(self, model: Model) -> int | Reason | None:
         """Return the server's current revision, by reading at the compact revision.
 
         The compact revision is that of `model`. If the server rejects it as compacted
         or in the future, return that `Reason`. Return None for any other error.
-        With `may_compact`, a later compaction need not be noticed.
         """
         oldest = max(model.compact_revision, 1)
         # The test's faults and recordings would apply to the read, so skip it if the
         # server reports that nothing has changed.
-        if self._subject.is_at(model.revision, None if may_compact else oldest):
+        if self._subject.is_at(model.revision, oldest):
             return model.revision
         read = Range(UNUSED_KEY, revision=oldest, count_only=True)
         found = self._target.send(read)
@@ -243,6 +241,5 @@ def _methods(request: Request) -> set[str]:
 def _reject_writer(problem: str) -> Never:
     raise ValueError(
         f"the server {problem}; during check_history, neither `after` nor another "
-        "client may write or compact, and automatic compaction must not run. The same "
-        "rule applies to `outage`"
+        "client may write or compact, and automatic compaction must not run"
     )

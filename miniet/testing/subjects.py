@@ -36,7 +36,7 @@ class Subject:
     now_s: returns the time on the clock that expires leases.
     failed_since: returns the gRPC methods whose injected errors have reached the
         check since a monotonic time.
-    is_at: see `EmbeddedHost.is_at`.
+    is_at, is_wiped: see `EmbeddedHost`.
     """
 
     target: Target
@@ -48,7 +48,8 @@ class Subject:
     auth_record_sizes: Callable[[], list[int]] = list
     has_canceled_watchers: Callable[[], bool] = bool
     reset_totals: Callable[[], list[int]] = list
-    is_at: Callable[[int, int | None], bool] = lambda *_: False
+    is_at: Callable[[int, int], bool | None] = lambda *_: None
+    is_wiped: Callable[[], bool] = bool
     has_other_clients: bool = False
 
 
@@ -139,5 +140,6 @@ def _of_server(server: Any, history: History) -> Subject:
         lambda: host.totals("_canceled_total") != canceled_before,
         partial(host.totals, "_reset_total"),
         host.is_at,
+        host.is_wiped,
         has_other_clients=True,
     )

@@ -5,8 +5,9 @@ import signal
 import threading
 from contextlib import ExitStack, contextmanager, nullcontext
 from random import Random
+from shutil import rmtree
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import MagicMock, Mock
 
 import pytest
 
@@ -14,6 +15,7 @@ import miniet
 from miniet.backend.batch_tx import BatchTx
 from miniet.client import ClientError
 from miniet.embedded import controls as embedded_controls
+from miniet.embedded.cluster.real_etcd import RealEtcd
 from miniet.mvcc import Store
 from miniet.server.rpc.rpc_errors import STATUSES, CallError, Code
 from miniet.server.services.kv import KvService
@@ -35,6 +37,7 @@ from miniet.testing.generator import random_history
 from miniet.testing.outages import eventually
 from miniet.testing.space import compaction_batches
 from tests.conformance.disturbed_histories import running
+from tests.support.binaries import find_binary
 from tests.unit.testing.test_handwritten import once
 
 PUT = Put("a", "1")
@@ -263,6 +266,34 @@ def test_outage_may_stop_and_start_a_server_that_keeps_its_data(tmp_path, step):
     with miniet.Server(tmp_path) as etcd:
         check_history(WITH_OUTAGE, etcd, outage=outage_that_restarts(etcd, step))
         assert etcd.client().revision() == 5
+
+
+def test_data_directory_that_loses_revisions_in_an_outage_is_a_violation(tmp_path):
+    @contextmanager
+    def outage():
+        yield
+        etcd.stop()
+        rmtree(tmp_path / "data")  # etcd's bug 17780 can also go back to revision 1
+        etcd.start()
+
+    with (
+        miniet.Server(tmp_path / "data") as etcd,
+        pytest.raises(AssertionError, match="Violated: Writes"),
+    ):
+        check_history(WITH_OUTAGE, etcd, outage=outage)
+
+
+def test_write_behind_a_mock_is_blamed_on_the_test(etcd):
+    mock = MagicMock(client=Mock(side_effect=etcd.client))
+    with pytest.raises(ValueError, match="is at revision 3, but the history at 2"):
+        check_history([PUT, PUT], mock, after=lambda _: etcd.load({"b": "1"}))
+
+
+@pytest.mark.extended
+def test_outage_that_loses_a_real_etcds_data_is_blamed_on_the_test():
+    binary = find_binary("etcd", "3.6") or pytest.skip("needs etcd 3.6")
+    with RealEtcd(binary) as etcd, pytest.raises(ValueError, match="without a data_d"):
+        check_history(WITH_OUTAGE, etcd, outage=outage_that_restarts(etcd, "end"))
 
 
 def test_outage_may_lose_the_data_after_the_last_request():

@@ -175,7 +175,7 @@ def test_error_for_a_missing_cache_does_not_depend_on_other_watchers(etcd, secon
     with etcd.client().watch("/app/", prefix=True), second.client().watch("/leader"):
         assert outages.is_watched(etcd)
         assert message() == alone
-    assert "such as /app/a, through the second endpoint" in alone
+    assert "such as '/app/a', through the second endpoint" in alone
 
 
 @pytest.mark.parametrize(
