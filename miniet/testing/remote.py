@@ -266,6 +266,13 @@ def _token(client: EtcdClient) -> tuple[tuple[str, str], ...]:
     return (("token", response.token),)
 
 
+def lease_ids(client: EtcdClient) -> set[int]:
+    """Return a server's leases; wait no longer than for a history's request."""
+    request, kind = rpc_pb2.LeaseLeasesRequest(), rpc_pb2.LeaseLeasesResponse
+    response = client.call("Lease/LeaseLeases", request, kind, timeout_s=TIMEOUT_S)
+    return {lease.ID for lease in response.leases}
+
+
 def auth_record_sizes(client: EtcdClient) -> list[int]:
     """Return the size in bytes of each user and role that a server stores."""
 

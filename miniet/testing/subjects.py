@@ -95,7 +95,7 @@ def _of_server(server: Any, history: History) -> Subject:
     # requests will fail and report it.
     def list_leases() -> set[int]:
         with suppress(ClientError):
-            return set(server.client().leases())
+            return remote.lease_ids(server.client())
         return set()
 
     def auth_record_sizes() -> list[int]:
