@@ -69,8 +69,8 @@ def open_channel(
 class Closer:
     """Closes channels, even after Ctrl-C. Use it as a `with` block around grpcio calls.
 
-    An exception from a signal handler can leave one of grpcio's locks held, or a call
-    unfinished. `Channel.close` then never returns.
+    `KeyboardInterrupt` can be raised anywhere in grpcio's Python code. grpcio may then
+    keep a lock, or lose track of a call, and `Channel.close` waits for it forever.
     """
 
     _ORDINARY = grpc.RpcError, ValueError, StopIteration, GeneratorExit
@@ -84,7 +84,8 @@ class Closer:
             return
         self._was_interrupted = True
         # `with condition` keeps its lock if `__enter__` or `__exit__` is interrupted.
-        # Only this thread can release that lock, and the closing thread will need it.
+        # Release it here, because only its owner can. Otherwise it would block the
+        # background thread that `close` starts.
         for frame, _ in walk_tb(trace):
             if frame.f_code.co_qualname in _LOCKING:
                 with suppress(RuntimeError):  # it was not held

@@ -82,7 +82,8 @@ class EtcdClient(Calls):
     def close(self) -> None:
         """Close the connection and every stream on it.
 
-        After Ctrl-C in a call, grpcio may be stuck, so this waits at most 0.1 s.
+        If Ctrl-C has interrupted one of this client's calls, closing can take forever.
+        This method then returns after 0.1 s, even if the connection is still open.
         """
         self._closer.close(self._channel)
 

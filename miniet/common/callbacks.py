@@ -13,7 +13,7 @@ from contextlib import AsyncContextDecorator, ContextDecorator
 
 def check_function(name: str, function: object) -> None:
     """Raise `TypeError` unless the argument `name` is a function or acts as one."""
-    # A block is callable too, but only as a decorator.
+    # The result of a `@contextmanager` function is callable, but only as a decorator.
     if not callable(function) or _is_block(function):
         raise TypeError(f"{name} takes a function, not {function!r:.80}")
 

@@ -329,7 +329,7 @@ class Controls(ABC):
         return dict(self._link().probe(_PROBE_S, "_failure_times") or {})
 
     def _is_at(self, revision: int, compacted_max: int) -> bool:
-        """Return whether the store is at `revision`, and within `compacted_max`."""
+        """Return whether `revision` is current, and `compacted_max` is readable."""
         return bool(self._link().probe(_PROBE_S, "_is_at", revision, compacted_max))
 
     def drop_connections(self) -> None:

@@ -16,7 +16,8 @@ class CacheView:
     """
 
     def __init__(self, server: Any, endpoint: Any, keys: Iterable[bytes]) -> None:
-        # A user's own kind of proxy cannot name its connections, so they all count.
+        # Only a `SecondEndpoint` can identify its connections. If the user passes
+        # another proxy, select watchers and calls by their keys alone.
         port = endpoint._lookup_port() if hasattr(endpoint, "_lookup_port") else None
         self._server, self._scope = server, Scope(tuple(sorted(keys)), port)
         self.failing = partial(server.failing, key=self._scope)

@@ -93,8 +93,8 @@ def check_cache(
     after each write between outages, the client must be watching, and the cache must
     match the server. The same history always gets the same outages.
 
-    A watcher or a Range is taken for the cache's if it comes through `endpoint`, and
-    covers a key that the history puts. The check ignores all others.
+    A watcher or a Range call belongs to the cache if it comes through `endpoint`, and
+    its key range contains a key that the history puts. The check ignores all others.
 
     If too few writes are left for an outage, the check repeats earlier writes. If all
     keys and values look like the defaults of `histories`, such as `a` and `v1`, it puts
@@ -179,7 +179,8 @@ class _Check:
         for put in _plain_puts(history):
             if stored.get(put.key) == put.value:
                 self._changes_by_key[put.key] = [put]
-        # A history without puts can still delete keys that the server already has.
+        # The cache's watcher is recognized by the keys that the history puts. If it
+        # puts none, use the stored keys that it deletes.
         keys = self._keys - {UNUSED_KEY} or self._leases_and_keys()[1] - {UNUSED_KEY}
         self._view = cast("Server", CacheView(server, endpoint, keys))
         self._watched = (

@@ -47,7 +47,7 @@ class EmbeddedHost:
 
     @property
     def can_await_restart(self) -> bool:
-        """Whether the result of `restart` can be awaited on the server's event loop."""
+        """Whether the server is an `AsyncServer`, whose loop can run its `restart`."""
         has_restart = callable(getattr(self._server, "restart", None))
         return has_restart and hasattr(self._owner, "_restart_from_thread")
 
@@ -94,9 +94,10 @@ class EmbeddedHost:
         return "call reset() first"
 
     def is_at(self, revision: int, compacted_max: int) -> bool | None:
-        """Ask miniet whether it is at a revision, and within `compacted_max`.
+        """Return whether `revision` is current, and `compacted_max` is not compacted.
 
-        This sends no request. Return None if only a request could tell.
+        This asks a miniet server directly, so injected faults do not apply. Return None
+        for a real etcd, a stopped server, or a wrapper that hides the server.
         """
         with suppress(MinietError):  # it is not running, or is a real etcd
             is_cluster = isinstance(self._owner, Cluster)
@@ -107,7 +108,11 @@ class EmbeddedHost:
         return None
 
     def is_wiped(self) -> bool:
-        """Return whether the server is memory-only and at revision 1; send no Range."""
+        """Return whether a server without a data directory is empty (at revision 1).
+
+        If the server cannot be asked directly, call Status. Range is avoided, because
+        a test's outage often makes Range calls fail.
+        """
         has_data_dir = self._options and self._options.data_dir
         if has_data_dir or isinstance(self._owner, Cluster | Member):
             return False  # only a bug can take such a server back to revision 1

@@ -114,7 +114,7 @@ def operations_of(request: Request) -> Iterator[Request]:
 
 
 def puts_of(history: Iterable[Request]) -> list[Put]:
-    """Return a history's puts, including those in all branches of its txns."""
+    """Return every `Put` in a history, even one in a txn branch that never runs."""
     operations = (each for request in history for each in operations_of(request))
     return [each for each in operations if isinstance(each, Put)]
 

@@ -102,13 +102,15 @@ class Interference:
 
     @contextmanager
     def user_code(self, *, is_read_only: bool = False) -> Iterator[None]:
-        """Raise `ValueError` if the server loses its data during a block.
+        """Wrap a call of the user's `after`, or the entry or exit of their `outage`.
 
-        Also record which of the history's leases appear or disappear. After the last
-        request anything is allowed, because no request is left to disturb.
+        Raise `ValueError` if that code empties a memory-only server. Also record which
+        leases of the history it grants or revokes, so that `check_leases` can report
+        them. After the history's last request, nothing is checked.
 
         Args:
-            is_read_only: also raise if the block writes or compacts.
+            is_read_only: raise if the code changes the server's revision in any way,
+                or compacts.
         """
         if self._completed_count == len(self._history):
             yield
