@@ -19,12 +19,10 @@ from miniet.common.units import number
 from miniet.diagnosis.report import text
 from miniet.diagnosis.report.run import Variant
 from miniet.embedded.cluster.member import Member
-from miniet.memory.capture import Capture
-from miniet.releases import CATCHUP_ENTRIES, DEFAULT_RELEASE, release_of
+from miniet.releases import DEFAULT_RELEASE
 from miniet.tools.demo import five_structures, page
 from miniet.tools.demo.tracing import trace_only_marks, use_one_frame
 from miniet.tools.lab import LabError, Options
-from miniet.tools.lab.figures import stage_of
 from miniet.tools.lab.runner import Lab
 from miniet.tools.lab.scenarios import case_study
 from miniet.tools.lab.subject import Progress, Subject
@@ -42,7 +40,6 @@ def run(scale: float | None, html_path: Path | None) -> None:
     cause = text.write(case_study.cause_summary(default))
     click.echo(err=True)
     click.echo(cause)
-    click.echo(f"{release_note(stage_of(default, 'defragmented').capture)}\n")
 
     with progress_line(is_brief=True) as progress, ThreadPoolExecutor(1) as pool:
         tracing = pool.submit(five_structures.measure, trace_only_marks)
@@ -60,23 +57,14 @@ def run(scale: float | None, html_path: Path | None) -> None:
         save_report(page.demo_page(steps, answer, tabs), html_path)
 
 
-def release_note(capture: Capture) -> str:
-    """Name the emulated release, and say what miniet's default release would keep."""
-    kept = (
-        f"also keeps all {number(capture.counts.put_total)}"
-        if capture.counts.raft_entry_count <= CATCHUP_ENTRIES
-        else f"keeps only about {number(CATCHUP_ENTRIES)}"
-    )
-    return (
-        f"The demo emulates etcd {release_of(capture.profile).name}; "
-        f"etcd {DEFAULT_RELEASE} {kept} values in memory."
-    )
+def _new_lab(scale: float, progress: Progress) -> Lab:
+    return Lab(Options(scale=scale, emulate=DEFAULT_RELEASE, progress=progress))
 
 
 def _run_default(
     scale: float, progress: Progress, *, has_chart: bool
 ) -> tuple[Variant, page.Steps | None]:
-    lab, steps = Lab(Options(scale=scale, progress=progress)), None
+    lab, steps = _new_lab(scale, progress), None
     with lab.running:
         for subject in lab.subjects([Setup("Default flags", has_timeline=False)]):
             member = cast(Member, subject.members[0])
@@ -90,7 +78,7 @@ def _run_default(
 
 
 def _run_fixed(scale: float, progress: Progress) -> list[Variant]:
-    lab = Lab(Options(scale=scale, progress=progress))
+    lab = _new_lab(scale, progress)
     setup = Setup("With the fix", case_study.fix_flags(lab), has_timeline=False)
     with lab.running:
         for subject in lab.subjects([setup]):

@@ -21,9 +21,8 @@ _PAUSE_S_MIN, _PAUSE_S_MAX = 0.4, 4.0
 _PAUSE_SHARE = 0.6
 """The pause between steps, as a share of the longest step so far."""
 _ABOUT_THE_CHART = (
-    "The chart shows miniet as etcd 3.4 with default flags; the last tables add the "
-    "fix. A compaction of 3.4 reads no values, so the mapped backend hardly grows in "
-    "step 2. One of 3.6 hashes them all, which makes the whole file resident. In a "
+    "The chart shows miniet with default flags; the last tables add the fix. The "
+    "compaction in step 2 hashes all values, which makes the whole file resident. In a "
     "real etcd, the puts alone can make most of it resident."
 )
 

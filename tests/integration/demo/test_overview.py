@@ -3,11 +3,10 @@
 import pytest
 from click.testing import CliRunner
 
-from miniet.cli import demo, demo_overview
+from miniet.cli import demo
 from miniet.tools.demo.five_structures import PUTS, VALUE, new_server, overwrite
 from miniet.tools.demo.tracing import trace_only_marks
 from miniet.tools.lab.scenarios import case_study
-from tests.unit.tools.lab.records import capture
 
 pytestmark = [pytest.mark.traced, pytest.mark.extended]
 
@@ -21,14 +20,9 @@ def test_demo_prints_the_cause_even_if_demonstrating_the_fix_fails(monkeypatch):
     assert "The raft log is the cause." in done.stdout
     assert "tracemalloc   10.0 MiB in the raft log" in done.stdout
     assert "until raft log truncation\n" in done.stdout  # the line is not wrapped
-    assert "etcd 3.4.23; etcd 3.6 also keeps all 10 values in memory." in done.stdout
+    assert "with Go's garbage, predicted for 3.6." in done.stdout
     assert done.stderr.endswith("miniet: the disk is full\n")
     assert done.exit_code == 2
-
-
-def test_demo_does_not_claim_that_3_6_keeps_more_than_its_catch_up_entries():
-    note = demo_overview.release_note(capture(raft_entry_count=8005))
-    assert note.endswith("etcd 3.6 keeps only about 5,000 values in memory.")
 
 
 def test_demo_samples_memory_only_at_the_points_that_it_displays():
