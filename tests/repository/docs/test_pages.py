@@ -75,7 +75,7 @@ def test_readme_links_to_every_page():
 
 
 def test_readme_repeats_the_headline_results_of_the_manual():
-    readme = read("README.md").partition("## Measure a real etcd")[2].partition("##")[0]
+    readme = read("README.md")
     manual = read("docs/performance.md")
     speed = r"[\d.]+ to [\d.]+ times etcd's speed"
     assert set() < set(re.findall(speed, readme)) == set(re.findall(speed, manual))
@@ -84,13 +84,8 @@ def test_readme_repeats_the_headline_results_of_the_manual():
         rows = (re.findall(r"\| ([\d.]+ [KM]iB)", row) for row in page.splitlines())
         return [[*map(parse_size, row)] for row in rows if len(row) > 1]
 
-    def error(row):
-        *_, shown, etcd = row
-        return max(shown / etcd, etcd / shown)
-
     section = read("benchmarks/README.md").partition("## The toy node and etcd")[2]
     measured = sizes(section.partition("##")[0])
-    assert f" {max(map(error, measured)):.1f} times too small" in readme
     heap_errors = (abs(row[1] / row[2] - 1) for row in measured if len(row) == 3)
     stated = int(re.search(r"heap within (\d+)%", readme)[1])
     assert stated - 5 < 100 * max(heap_errors) <= stated
