@@ -125,7 +125,10 @@ def adapt_remedy(error: BaseException) -> None:
 
 
 class TemporaryBackend:
-    """An open backend in a temporary directory.
+    """An open backend in a temporary directory. It cannot open under pyfakefs.
+
+    The file can grow to 64 GiB. Under `ulimit -v`, its limit is between an eighth and a
+    quarter of the free address space.
 
     thread_id: the only thread that may use the backend. A forked child has another ID.
     discard: closes the backend without a commit, and deletes its files. It also runs

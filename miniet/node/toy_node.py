@@ -73,13 +73,16 @@ class ToyNode(Calls, limits.PointsToServer):
 
     It has the built-in client's calls, and each call takes full effect before it
     returns. Its clock moves only with `advance`. Use it on the thread that created it.
-    After Ctrl-C in a call or a commit, or a failed commit, it rejects further calls.
+    On a full disk, whatever commits the backend raises `DataError`, even `print(node)`.
+    After that, or after Ctrl-C in a call or a commit, calls raise `RuntimeError`.
+    `print(node)`, `memory` and `close` then still work. If only the copy of a
+    `defragment` does not fit, it raises `ClientError`, and the node keeps working.
 
     `raft_log`, `key_index`, `backend`, `lease_heap` and `watchers` are the structures
     themselves. They support `len`, iteration, `in` and `[]`; do not change them.
 
     Python and Go use memory differently, so `memory` also estimates etcd's usage.
-    `miniet.compare_memory` checks your experiment on a real etcd. The known differences
+    `miniet.compare_memory` checks your experiment on a real etcd. The main differences
     are under "Where the node differs from etcd" in docs/experiments.md.
 
     Args:
@@ -360,6 +363,23 @@ class ToyNode(Calls, limits.PointsToServer):
 
         The result is a dict. Its attribute `etcd` estimates the sizes of the four heap
         structures in the emulated etcd release, given this node's entire contents.
+
+        Besides the differences in docs/experiments.md, expect these smaller ones:
+
+        - After fast writes, either side can have two to three times the mapped pages,
+          because etcd's number of commits depends on the machine's speed.
+        - Directly after large writes, etcd's backend buffers hold up to tens of MiB.
+        - etcd's raft log starts with three more entries, and gains one more at each
+          restart, so etcd truncates it that much sooner.
+        - For slow watchers that have read a part of their events, the estimate can be
+          1.6 times etcd's heap, because the node refills their queues at once.
+        - A get allocates twice as much in etcd, which copies the value twice.
+        - For a txn's comparison, etcd loads the values once; the node loads none for a
+          revision or version, and needs twice as much for a value or lease.
+        - Leases grow etcd's file over twice as much, because their IDs are longer and
+          bbolt leaves their pages half empty.
+        - Granting and revoking the only lease many times can grow a file above 1 MiB by
+          about 400 KiB, but not etcd's.
 
         Raises:
             RuntimeError: tracemalloc is off, or miniet is compiled.

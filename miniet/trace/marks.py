@@ -21,7 +21,8 @@ LOG_RELEASED = "snapshot send releases the log"
 NOSPACE = "NOSPACE alarm"
 
 EXIT_S = 0.5
-"""The server notices within this time that a program has exited."""
+"""The server notices within this time that a program has exited. Watchers that close
+after its last request, and within this time of the trace's end, get no mark."""
 
 _COMPONENTS = {
     **dict.fromkeys((TRUNCATION, LOG_HELD, LOG_RELEASED), Component.RAFT),

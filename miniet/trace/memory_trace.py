@@ -55,6 +55,27 @@ class MemoryTrace:
     `trace["backend"]` counts only the backend's Python objects. Its pages are not on
     the heap: "backend size" is the file, "backend size in use" the part that holds
     data, and "mapped backend" the part that is resident.
+
+    The printed figures have these limits:
+
+    - A component that frees older memory can seem to grow by up to 32 KiB, so a smaller
+      total growth is printed as `near 0`.
+    - A maximum without `~` can be off by about 10%, and by more below 1 MiB.
+    - Maxima miss temporary memory inside one call, and a shape can miss repeats of a
+      short spike.
+    - Memory that your code frees at the same moment can hide the server's growth,
+      unless the server has `process=True`.
+    - Beyond several hundred keys or puts, sizes with `~` can be off twofold or read 0,
+      and `History` can be further off.
+    - `?` means that the writes were counted under a shorter prefix.
+    - The keys in `Contents` include deleted ones that the keyIndex still holds.
+    - In a row marked `(watch)` or `(range)`, only `Sent` includes other rows' keys.
+    - Backups and keep-alives count as `Sent`, but have no key.
+    - Among four or more sibling prefixes, a leak may get its own row only when it has
+      outgrown the others.
+    - The summary names a row of new keys that has stopped rising only from 64 KiB.
+    - The estimate for etcd omits deletes of over 10,000 keys at once, and calls that
+      wait for a lock or an election; it says `at least` if these could be large.
     """
 
     def __init__(self, start: Handle) -> None:

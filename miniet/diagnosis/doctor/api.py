@@ -20,6 +20,42 @@ def diagnose(
         for finding in miniet.diagnose("metrics.txt", "heap.pb.gz").findings:
             print(finding.kind, finding.confidence, finding.title)
 
+    docs/doctor-reference.md has the main limitations. The advised memory limit is also:
+
+    - too low if large values have replaced other data since the snapshot that you pass,
+      or are in old revisions whose sizes are only estimated;
+    - too low or too high if txns put several keys, because no metric counts writes
+      (in the WAL, every entry above 256 bytes counts as one);
+    - too high if a stalled backup makes unusable pages count as data.
+
+    A cause can be missed or mistaken:
+
+    - Without a heap profile, a few large lists among small reads can be missed, and an
+      old keys-only read can be sized by values that have grown since.
+    - Without a full heap profile, unread responses look like large ones.
+    - Without a heap profile or the host, a raft log that was read at startup looks like
+      v2 data or deleted keys.
+    - Without a heap profile or the log, a past peak from ranges can stay unexplained.
+    - Without a heap profile, the endpoint and the data, keys-only reads can be missed.
+    - Without the log or the settings, messages that are queued for a slow follower look
+      like the raft log.
+    - Without the host, page cache and deleted keys are not seen, and peak RSS is
+      estimated from the largest size of Go's heap.
+    - Without the host or the settings, a low `GOGC` or `GOMEMLIMIT` is missed before
+      3.6, and a high `GOGC` is only inferred.
+    - Without the host or the log, `ETCD_CONFIG_FILE` is noticed only if the quota in
+      the metrics differs from the flag.
+    - After a restart, a scrape does not show the size of the history.
+    - From 3.6 on, a long raft log's size is an estimate even on the host, and the
+      metric for alarms can outlast a disarm.
+    - A finished defragmentation can be missed, and WAL replay can look like ranges.
+    - On an overloaded machine, a healthy member can get a finding, and a follower that
+      takes over 3 s to respond can appear down.
+    - No source names the client of a slow watch or, on 3.4, of a slow request.
+    - A txn with many keys is attributed to none of them.
+    - A cgroup that the member shares with other programs is not broken down.
+    - On a miniet server without memory tracing, all parts are estimates.
+
     Args:
         sources: any number of endpoints, paths and `Prometheus` objects, or else a
             single `Evidence` or `Capture`.

@@ -123,7 +123,9 @@ def fitting_retention(
     """Return the longest retention whose history fits into the quota.
 
     It is at most the present retention, or an hour if there is none. If the write rate
-    is unknown, the result is that maximum.
+    is unknown, the result is that maximum. A scrape does not show each key's size, so
+    new large keys beside small overwrites can make the result shorter than necessary.
+    In revision mode, only the five minutes between two compactions are checked.
 
     Args:
         quota_bytes: not positive if the quota is unknown or disabled.

@@ -1,4 +1,20 @@
-"""`collect`: reads the sources that a user passes into one `Evidence` per member."""
+"""`collect`: reads the sources that a user passes into one `Evidence` per member.
+
+A file may be at most 32 GiB, a scrape or profile 32 MiB, and a settings file 2 MiB. A
+unit or script may have 100,000 lines, 250 commands and 250 variables, which may expand
+to 64 KiB. Archives may be nested 4 deep. Their compression ratio is limited to 200,
+beyond 32 MiB for one text file or 512 MiB in total. Reading stops after 250,000 files,
+and fails beyond 1,000 scrapes, captures or other pieces of evidence.
+
+- Goroutine profiles, hidden files and the endpoint of a gRPC proxy are not read.
+- A heap profile of over twice the process's peak is skipped.
+- cAdvisor's metrics come only from Prometheus, and were tested only on generated data.
+- `2G` is 2 GiB for Docker and systemd, but 2 * 10**9 bytes for Kubernetes.
+- Log times without a zone are UTC, and a missing year comes from other evidence.
+- OOM kills in plain `dmesg` output have no date.
+- A data directory lacks an alarm that was raised in the last 100 ms before a kill.
+- A data directory in an archive is copied to `TMPDIR`, and needs its `member/wal`.
+"""
 
 import os
 import re

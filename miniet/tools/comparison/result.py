@@ -40,7 +40,8 @@ class NodeReading:
     file_bytes: the backend's size.
     resident_bytes: the resident part of that file; None except on Linux.
     sizes: bytes by structure, like `ToyNode.memory()`; `sizes.etcd` is the estimate.
-    temporary_bytes: the part of the traced peak that was free at the stage's end.
+    temporary_bytes: the part of the traced peak that was free at the stage's end. It
+        includes the experiment's own objects, such as a list of values to put.
     in_use_bytes: the part of the backend that is not free pages.
     key_count, lease_count, watcher_count: the live keys, the leases and the watchers.
     """
@@ -70,17 +71,21 @@ class EtcdReading:
 
     heap_bytes: Go's live heap, minus that of the empty member. With `node=False`, it is
         None if the second etcd, which measures it, has failed.
-    start_rss_bytes, peak_rss_bytes: the RSS when the stage began, and its peak.
+    start_rss_bytes, peak_rss_bytes: the RSS when the stage began, and its peak. In a
+        stage with a restart, the peak covers both processes.
     allocated_bytes: all that Go allocated in the stage, even if it was freed again.
         None after a restart. The table omits it.
-    file_bytes: the backend's size, `dbSize`.
+    file_bytes: the backend's size, `dbSize`. The file can be 16 MiB larger.
     resident_bytes: the resident part of that file.
     sizes: bytes by the name of the table's row, with "RSS" for the total. A value that
-        could not be measured has no key.
+        could not be measured has no key. "WAL" includes up to 122 MiB that etcd
+        preallocates.
     is_coarse: whether etcd sampled its heap so rarely that a structure's size can be
-        wrong by a few MiB.
+        wrong by a few MiB. That happens with Go 1.19 or older (Go issue 55100), or if
+        the heap is measured on the first etcd.
     stack_bytes: the goroutines' stacks, which are part of "garbage and runtime".
-    in_use_bytes: the part of the backend that is not free pages, `dbSizeInUse`.
+    in_use_bytes: the part of the backend that is not free pages, `dbSizeInUse`. It can
+        count compacted pages until the next write.
     key_count, lease_count, watcher_count: the live keys, the leases and the watchers.
         They are None if `heap_bytes` is.
     """

@@ -85,6 +85,18 @@ def compare_memory(
 
         print(miniet.compare_memory(experiment, "etcd", snapshot_count=100))
 
+    etcd gets a quota of 8 GiB, and inherits variables such as `GOGC`, but no `ETCD_*`.
+    Before 3.5.14, it has no flag for `snapshot_catchup_entries`.
+    With `node=False`, the experiment's `close()` disconnects until its next `yield` or
+    `restart()`. Both calls end all watchers and fail running calls, so stop your
+    threads first.
+
+    The heap is measured on a second etcd; on few cores, writes take twice as long.
+    If it fails, the disk is nearly full, or another client writes or stays connected,
+    the heap is measured on the first etcd, or is unknown with `node=False`.
+    A client that has disconnected goes unnoticed with up to ten requests that add no
+    revision, plus one write per lease past its TTL and two per write over the quota.
+
     Args:
         experiment: takes an object with the node's methods. Each `yield` ends a stage
             and names its column; a plain function is one stage. Code after the last

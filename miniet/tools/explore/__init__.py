@@ -23,4 +23,15 @@ A put action takes a key of up to 128 bytes and up to 200 values of at most 1 Mi
 MiB in total. The page opens up to four watchers and four slow ranges, keeps 24 rows of
 history, and draws up to 16 items of each structure. On the sandbox's endpoint,
 `inspect`, `memory` and `predict --server` report the same sizes as the page.
+
+The server has a quota of 64 MiB, and does not sync its files. The lessons with several
+members have endpoints of their own. The Step action needs a single member, and its
+client never times out. A slow range receives a response under 64 KiB without reading.
+Advancing the clock also shortens the 30 s for which a leader delays log truncation
+after sending a snapshot.
+
+The size of etcd's data directory includes a spare WAL segment, which miniet lacks. The
+sizes of its `db` can be off by a few values or by a step of 16 MiB. The simulation sets
+no `GOMEMLIMIT`, and omits the kernel's own memory. It shows neither the CPU time that a
+lower `GOGC` costs, nor the slowdown from reading evicted pages again.
 """
