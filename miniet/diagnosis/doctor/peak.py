@@ -37,9 +37,9 @@ def spike_of(facts: Facts, heap: Heap) -> Spike | None:
     lasting = total(entry for entry in heap.entries if entry.part not in OPERATIONS)
     if heap.suspects and heap.suspects[0].part in OPERATIONS:
         lasting -= heap.suspects[0].size_bytes
+    log = total(entry for entry in heap.entries if entry.part is Part.RAFT_LOG)
     # The raft log has been full before, so count it at its full size.
     if facts.raft_snapshots and facts.log_count:
-        log = total(entry for entry in heap.entries if entry.part is Part.RAFT_LOG)
         lasting += max(0, log * facts.full_log_count // facts.log_count - log)
     peak, needed = facts.heap_peak_bytes, facts.heap_factor * lasting
     needed = max(needed, fitted.HEAP_MIN_BYTES * (facts.heap_factor - 1))
@@ -48,7 +48,6 @@ def spike_of(facts: Facts, heap: Heap) -> Spike | None:
     if peak - _SLACK * needed < SPIKE_BYTES_MIN:
         return None
     size = round(peak - needed)
-    log = total(entry for entry in heap.entries if entry.part is Part.RAFT_LOG)
     writes = facts.heap_factor * max(0, ALLOCATION_FACTOR * facts.written_bytes - log)
     replayed = facts.heap_factor * _dropped_at_startup_bytes(facts)
     # The spike that startup alone can cause. Startup keeps a batch of decoded database
