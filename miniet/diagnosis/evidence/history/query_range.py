@@ -4,6 +4,7 @@ import math
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from operator import itemgetter
 from typing import Any
 
 from miniet.diagnosis.evidence import series
@@ -193,19 +194,13 @@ def member_parts(targets: Sequence[Target], name: str) -> list[Evidence]:
     names = [each.labels.get("instance", "") for each in members]
     if len(set(names)) < len(names):
         names = [",".join(each.labels.values()) for each in members]
-    return [
-        _part(name, each, instance)
-        for instance, each in sorted(zip(names, members, strict=True), key=_first)
-    ]
+    by_name = sorted(zip(names, members, strict=True), key=itemgetter(0))
+    return [_part(name, each, instance) for instance, each in by_name]
 
 
 def _part(name: str, target: Target, instance: str) -> Evidence:
     part = series.series_part(name, target.samples, target.history, instance)
     return replace(part, context=of_labels(target.labels, "its Prometheus target"))
-
-
-def _first(pair: tuple[str, Target]) -> str:
-    return pair[0]
 
 
 def _is_same(one: Labels, other: Labels, keys: Iterable[str]) -> bool:
