@@ -15,6 +15,7 @@ sub-prefixes is not divided, because their names are IDs.
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from miniet.common.terminal import escape
 from miniet.memory.prefixes import PrefixCounts, PrefixNode, PrefixTally
 
 ROWS_MAX = 1000
@@ -181,8 +182,4 @@ def _resources(part: _Part) -> Iterator[_Part]:
 
 def _text(prefix: bytes) -> str:
     """Return bytes as one line of text, with escapes such as `\\x00` if unprintable."""
-    text = prefix.decode("utf-8", "backslashreplace")
-    return "".join(
-        char if char.isprintable() else char.encode("unicode_escape").decode()
-        for char in text
-    )
+    return escape(prefix.decode("utf-8", "backslashreplace"))
