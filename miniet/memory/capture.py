@@ -141,10 +141,7 @@ class Capture:
                 f"unsupported capture version {version}; expected version {VERSION}. "
                 "Read the file with the miniet release that wrote it"
             )
-        head = {"format", "version"}
-        return records.from_json(
-            cls, {name: part for name, part in document.items() if name not in head}
-        )
+        return records.from_json(cls, document)
 
     def save(self, path: str | os.PathLike[str]) -> None:
         """Write the capture to a file; an existing file is replaced.
