@@ -13,8 +13,7 @@ benchmark prints the errors of the training ("fitted") half and the test ("judge
 separately.
 """
 
-KIB = 1024
-MIB = 1024 * KIB
+from miniet.common.units import KIB, MIB
 
 # Live heap ------------------------------------------------------------------------
 

@@ -62,7 +62,6 @@ class History:
         "_arrays",
         "_compact_revision",
         "_first_index",
-        "_last_index",
         "_log_start",
         "_profile",
         "_put_total",
@@ -87,7 +86,6 @@ class History:
         self._arrays: tuple[KeyArray, KeyArray] | None = None
         self._compact_revision: int | None = None
         self._first_index = 0
-        self._last_index = 0
         self._log_start = 0
         self._put_total = 0
         self._revision = 0
@@ -141,11 +139,11 @@ class History:
     def _see_index(self, counts: Counts, is_restarted: bool) -> bool:
         """Update the average key's revision array; return True after a compaction."""
         is_compacted = counts.compact_revision > max(0, self._compact_revision or 0)
+        self._compact_revision = counts.compact_revision
         empty = counts.index_key_count - counts.key_count
         self.array_count = max(0, counts.index_generation_count - empty)
         if not self.array_count:
             self._arrays, self.array_slots = None, 0.0
-            self._compact_revision = counts.compact_revision
             return is_compacted
         mean = counts.index_revision_count / self.array_count
         if self._arrays is None:
@@ -160,7 +158,6 @@ class History:
             array.grow(length)
         few, many = self._arrays
         self.array_slots = few.slots + (many.slots - few.slots) * (mean % 1)
-        self._compact_revision = counts.compact_revision
         return is_compacted
 
     def _see_batches(self, counts: Counts, is_compacted: bool, rested_s: float) -> None:

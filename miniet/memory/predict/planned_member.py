@@ -254,9 +254,7 @@ class PlannedMember:
         self._leases = self._attached = 0
         if attached:
             self.delete(attached, per_txn=ceil(attached / max(1, count)))
-            self._append(count - min(count, attached), 28)
-        else:
-            self._append(count, 28)
+        self._append(count - min(count, attached), 28)
 
     def connect(
         self,
