@@ -59,7 +59,6 @@ class StatusPages:
         self._member = member
         self._engine = member.engine
         self._release = member.engine.config.release
-        self._driver = driver
         self._durations = durations
         self._call_metrics = call_metrics
         self._memory = memory

@@ -9,7 +9,7 @@ from http import HTTPStatus
 from typing import Any, Final
 
 from miniet.engine import Engine
-from miniet.engine.membership import Member, go_json
+from miniet.engine.membership import go_json
 from miniet.errors import RequestError
 from miniet.pb import lease_pb2, rpc_pb2
 from miniet.server.member.driver import Driver
@@ -30,11 +30,9 @@ class PeerAnswers:
 
     def members_json(self) -> Answer:
         """Serve `/members`: the member list as JSON."""
-        return HTTPStatus.OK, self._members()
-
-    def _members(self) -> bytes:
-        members = [_document(each) for each in self._engine.membership.members]
-        return f"{go_json(members)}\n".encode()
+        members = self._engine.membership.members
+        documents = [json.loads(member.to_json()) for member in members]
+        return HTTPStatus.OK, f"{go_json(documents)}\n".encode()
 
     def versions(self) -> Answer:
         """Serve `/version`: the server and cluster versions."""
@@ -94,7 +92,7 @@ class PeerAnswers:
                 (HTTPStatus.INTERNAL_SERVER_ERROR, text_of(error)),
             )
             return status, f"{text}\n".encode()
-        return HTTPStatus.OK, self._members()
+        return self.members_json()
 
     async def hash_kv(self, revision: int) -> Answer:
         """Serve `/members/hashkv`: the hash of the store up to `revision`."""
@@ -122,9 +120,4 @@ def version_document(engine: Engine) -> dict[str, str]:
     }
     if release.has_storage_version:
         document["storage"] = engine.versions.storage
-    return document
-
-
-def _document(member: Member) -> dict[str, Any]:
-    document: dict[str, Any] = json.loads(member.to_json())
     return document
