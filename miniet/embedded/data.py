@@ -4,6 +4,7 @@ import asyncio
 import os
 import shutil
 from collections.abc import Iterable, Mapping
+from contextlib import closing
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any, AnyStr
@@ -140,12 +141,9 @@ def restore(snapshot: Path, database: Path) -> None:
             raise DataError("the file is not an etcd snapshot, or is truncated")
         for damage in verify_checksum(database, lambda _: None):
             raise DataError(damage.message)
-        file = open_tree_file(database)
-        try:
+        with closing(open_tree_file(database)) as file:
             kept = (schema.SCHEDULED_COMPACT_KEY, schema.FINISHED_COMPACT_KEY)
             meta = {k: v for k, v in file.pairs(schema.META_BUCKET) if k in kept}
-        finally:
-            file.close()
         changed = {schema.META_BUCKET: meta} | {name: {} for name in _CLUSTER_BUCKETS}
         import_bolt_file(database, changed, sync=False).unlink()
     except DataError as error:

@@ -7,6 +7,7 @@ rejects is left unchanged.
 
 import os
 from collections.abc import Callable, Mapping
+from contextlib import closing
 from pathlib import Path
 
 from miniet.backend import import_bolt_file, is_bolt_file, open_tree_file
@@ -84,14 +85,11 @@ def take_over(
 
 def _read_cluster(database: Path) -> tuple[str, dict[bytes, bytes], int]:
     """Return the cluster version or "", the members and the consistent index."""
-    file = open_tree_file(database)
-    try:
+    with closing(open_tree_file(database)) as file:
         version = dict(file.pairs(CLUSTER_BUCKET)).get(CLUSTER_VERSION_KEY, b"")
         index = dict(file.pairs(META_BUCKET)).get(CONSISTENT_INDEX_KEY, b"")
         members = dict(file.pairs(MEMBERS_BUCKET))
         return version.decode(errors="replace"), members, int.from_bytes(index, "big")
-    finally:
-        file.close()
 
 
 def _present_members(
