@@ -14,7 +14,7 @@ from miniet.testing.api import (
     Txn,
     Watch,
 )
-from miniet.testing.generator import SPACE_BYTES, operations_of
+from miniet.testing.generator import SPACE_BYTES, puts_of
 
 _TXN_PUTS = 128
 """etcd's default `--max-txn-ops`."""
@@ -72,5 +72,4 @@ def is_wide(history: History) -> bool:
 
     This is true of a `wide_history`, even one that has been partly shrunk.
     """
-    operations = (each for request in history for each in operations_of(request))
-    return len({each.key for each in operations if isinstance(each, Put)}) >= _TXN_PUTS
+    return len({put.key for put in puts_of(history)}) >= _TXN_PUTS
