@@ -248,6 +248,12 @@ class Engine:
         return self._leadership.is_leader
 
     @property
+    def is_learner(self) -> bool:
+        """Whether this member is a learner, which does not vote."""
+        own = self.membership.get(self.config.member.member_id)
+        return own is not None and own.is_learner
+
+    @property
     def has_peers(self) -> bool:
         """Whether the cluster has other members, or is being created with them."""
         return len(self.membership.members or self.config.founders) > 1

@@ -153,7 +153,4 @@ class HealthPages:
         return "alarm activated: CORRUPT" if is_up else ""
 
     async def _check_voter(self) -> str:
-        engine = self._engine
-        member = engine.membership.get(engine.config.member.member_id)
-        is_learner = member is not None and member.is_learner
-        return "not supported for learner" if is_learner else ""
+        return "not supported for learner" if self._engine.is_learner else ""

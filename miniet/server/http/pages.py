@@ -136,6 +136,7 @@ class StatusPages:
                 cluster_version=engine.membership.cluster_version.rpartition(".")[0],
                 has_leader=bool(engine.leader_id),
                 is_leader=engine.is_leader,
+                is_learner=engine.is_learner,
                 auth_revision=engine.auth.revision,
                 leader_changes_total=statistics.leader_changes_total,
                 proposals_pending_count=statistics.proposals_pending,

@@ -46,7 +46,7 @@ def _unary(
     handler, path = method.handler, method.path
 
     async def handle(call: Call, request: Any) -> Any:
-        if _is_learner(engine) and not (
+        if engine.is_learner and not (
             path == _STATUS or (path == _RANGE and request.serializable)
         ):
             raise NotSupportedForLearnerError
@@ -65,7 +65,7 @@ def _streaming(
     serves_learners = method.path == _SNAPSHOT and release.sends_snapshots_of_learners
 
     async def handle(stream: Stream[Any, Any]) -> None:
-        if _is_learner(engine) and not serves_learners:
+        if engine.is_learner and not serves_learners:
             raise NotSupportedForLearnerError
         if not _needs_leader(stream):
             await handler(stream)
@@ -99,11 +99,6 @@ async def _while_led(handling: Awaitable[None], engine: Engine, path: str) -> No
             raise CallError(Code.CANCELED, "Stream has ended.")
         raise NoLeaderError
     serving.result()
-
-
-def _is_learner(engine: Engine) -> bool:
-    own = engine.membership.get(engine.config.member.member_id)
-    return own is not None and own.is_learner
 
 
 def _needs_leader(call: Call) -> bool:

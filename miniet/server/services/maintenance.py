@@ -140,8 +140,7 @@ class MaintenanceService(Service):
         for member_id, kind in engine.alarms.matching(AlarmType.NONE):
             end = " " if self._release.alarm_texts_end_in_blank else ""
             answer.errors.append(f"memberID:{member_id} alarm:{alarm_name(kind)}{end}")
-        own = engine.membership.get(self._member_id)
-        answer.isLearner = own is not None and own.is_learner
+        answer.isLearner = engine.is_learner
         if self._release.has_storage_version:
             answer.storageVersion = engine.versions.storage
             answer.dbSizeQuota = engine.quota.quota_bytes

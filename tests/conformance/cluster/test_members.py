@@ -80,10 +80,12 @@ def test_a_learner_joins_is_promoted_and_leaves(cluster: ServerCluster) -> None:
     refusal_text = "[-]non_learner failed: not supported for learner\n\n"
     assert cluster.page("m4", "/readyz/non_learner") == (503, refusal_text)
     assert cluster.page("m4", "/health") == (200, '{"health":"true","reason":""}')
+    assert "\netcd_server_is_learner 1" in cluster.page("m4", "/metrics")[1]
     wait_until(
         lambda: _is_promoted(client, added.member.ID), "the learner has caught up"
     )
     wait_until(lambda: not learner.status().isLearner, "the learner knows")
+    assert "\netcd_server_is_learner 0" in cluster.page("m4", "/metrics")[1]
     learner.put(b"m4", b"v")
     assert len(cluster.hashes()) == 1
     client.call("MemberRemove", ID=added.member.ID)
