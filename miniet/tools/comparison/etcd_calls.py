@@ -124,7 +124,9 @@ class PendingEvents(WatchStream):
     def __init__(
         self, client: EtcdCalls, creates: Iterable[pb.WatchCreateRequest]
     ) -> None:
-        super().__init__(client._channel, creates, client._error, (), LONG_TIMEOUT_S)
+        super().__init__(
+            client._channel, creates, client._error, (), LONG_TIMEOUT_S, client._closer
+        )
         self._client = client
         self._is_probing = False
         self._read_revision = 0  # all events up to this revision have arrived

@@ -18,6 +18,7 @@ from itertools import count
 from unittest.mock import Mock
 from miniet.client import ClientError, EtcdClient, channel
 from miniet.testing.remote import _Stream
+from miniet.tools.comparison.etcd_calls import PendingEvents
 
 PLACES = [
     ("Condition.__enter__", "c_return"),
@@ -65,6 +66,7 @@ print(step)
         ("client.result(client.begin_range(b'a'))", "returned"),
         ("client.get('a')", "closed"),
         ("_Stream(Mock(), client, 1).close()", "returned"),
+        ("PendingEvents(client, []).cancel()", "returned"),
     ],
 )
 def test_with_block_ends_after_an_interruption_at_any_lock(etcd, call, then):
