@@ -53,7 +53,7 @@ class Change:
     reason: str = ""
     """Why the change is needed. It is printed in the finding's opening paragraph."""
     warning: Step | None = None
-    """What to do first, because the change alone may not be enough."""
+    """What else to do, because the change alone may not be enough."""
 
 
 def backup(case: Case, member: Member | None = None) -> list[Step]:

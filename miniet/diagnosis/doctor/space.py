@@ -265,11 +265,13 @@ class Space:
         return max(quota, *(each.quota_bytes for each in self.backends.values()))
 
     def _larger_quota(self, condition: str = "") -> Change:
-        quota = self._larger_quota_bytes
+        quota, retention = self._larger_quota_bytes, self._retention()
         quotas = [each.quota_bytes for each in self.backends.values()]
         sentences = (
             f"{condition}, raise the quota." if condition else "Raise the quota.",
             "A larger backend needs more memory.",
+            "This quota is based on the backend's present size, not on the write rate."
+            * bool(retention and retention.warning),
             "etcd recommends at most 8 GiB, so also delete what you can."
             * (quota > QUOTA_BYTES_MAX),
             "Do not lower the quota of any member."

@@ -156,6 +156,7 @@ def test_step_says_if_the_raised_quota_is_too_small_for_the_rate(uptime_s, is_en
     keys = replace(KeyTally().facts(), live_bytes=55 * MIB, history_bytes=9 * MIB)
     report = page(replace(mostly_live(uptime_s), keys=keys))
     assert ("may not fit the raised quota" in report) != is_enough
+    assert ("not on the write rate" in report) != is_enough
     assert re.findall(r"quota-backend-bytes\D+(\d+)", report) == [str(128 * MIB)]
     assert "has room for" not in report
 
@@ -163,6 +164,7 @@ def test_step_says_if_the_raised_quota_is_too_small_for_the_rate(uptime_s, is_en
 def test_retention_fits_the_present_quota_if_raising_it_is_conditional():
     report = page(mostly_live(5))
     assert report.count("may not fit the quota") == 1
+    assert report.count("not on the write rate") == 1
     assert "has room for" not in report
     assert advised_s(first(mostly_live(10**6))) == 3600
 
