@@ -162,7 +162,7 @@ def _mapped_backend(release: Release) -> str:
     if step_mib := release.file_step_bytes // MIB:
         spare = f', which can exceed "backend" by {step_mib} MiB'
     return (
-        "These are the pages that ranges and compactions have read, or all after a "
-        "restart or defragmentation. The kernel can reclaim them. "
+        "These are the pages that writes, ranges and compactions have read, or all "
+        "after a restart or defragmentation. The kernel can reclaim them. "
         f"--quota-backend-bytes bounds the file{spare}."
     )
