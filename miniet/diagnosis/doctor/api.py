@@ -30,19 +30,20 @@ def diagnose(
 
     A cause can be missed or mistaken:
 
-    - Without a heap profile, a few large lists among small reads can be missed, and an
-      old keys-only read can be sized by values that have grown since.
+    - Without a heap profile, an old keys-only read can be sized by values that have
+      grown since.
     - Without a full heap profile, unread responses look like large ones.
     - Without a heap profile or the host, a raft log that was read at startup looks like
-      v2 data or deleted keys.
+      v2 data or deleted keys, and a few large lists among small reads can be missed.
     - Without a heap profile or the log, a past peak from ranges can stay unexplained.
-    - Without a heap profile, the endpoint and the data, keys-only reads can be missed.
+    - Without a heap profile, the endpoint and the data, keys-only reads can be missed,
+      unless they list nearly all revisions.
     - Without the log or the settings, messages that are queued for a slow follower look
       like the raft log.
     - Without the host, page cache and deleted keys are not seen, and peak RSS is
       estimated from the largest size of Go's heap.
-    - Without the host or the settings, a low `GOGC` or `GOMEMLIMIT` is missed before
-      3.6, and a high `GOGC` is only inferred.
+    - Before 3.6, without the host or the settings, a low `GOGC` or `GOMEMLIMIT` is
+      missed, and a high `GOGC` is only inferred.
     - Without the host or the log, `ETCD_CONFIG_FILE` is noticed only if the quota in
       the metrics differs from the flag.
     - After a restart, a scrape does not show the size of the history.

@@ -88,8 +88,8 @@ def compare_memory(
     etcd gets a quota of 8 GiB, and inherits variables such as `GOGC`, but no `ETCD_*`.
     Before 3.5.14, it has no flag for `snapshot_catchup_entries`.
     With `node=False`, the experiment's `close()` disconnects until its next `yield` or
-    `restart()`. Both calls end all watchers and fail running calls, so stop your
-    threads first.
+    `restart()`. `close()` and `restart()` end all watchers and fail running calls, so
+    stop your threads first. An interrupted write can make the heap's measurement fail.
 
     The heap is measured on a second etcd; on few cores, writes take twice as long.
     If it fails, the disk is nearly full, or another client writes or stays connected,

@@ -24,8 +24,8 @@ MiB in total. The page opens up to four watchers and four slow ranges, keeps 24 
 history, and draws up to 16 items of each structure. On the sandbox's endpoint,
 `inspect`, `memory` and `predict --server` report the same sizes as the page.
 
-The server has a quota of 64 MiB, and does not sync its files. The lessons with several
-members have endpoints of their own. The Step action needs a single member, and its
+The server has a quota of 64 MiB, and does not sync its files. The Followers and Crash
+lessons have endpoints of their own. The Step action needs a single member, and its
 client never times out. A slow range receives a response under 64 KiB without reading.
 Advancing the clock also shortens the 30 s for which a leader delays log truncation
 after sending a snapshot.
