@@ -373,7 +373,7 @@ class ToyNode(Calls, limits.PointsToServer):
           restart, so etcd truncates it that much sooner.
         - For slow watchers that have read a part of their events, the estimate can be
           1.6 times etcd's heap, because the node refills their queues at once.
-        - A get allocates twice as much in etcd, which copies the value twice.
+        - A get allocates twice as much in etcd; the node copies the value only once.
         - For a txn's comparison, etcd loads the values once; the node loads none for a
           revision or version, and needs twice as much for a value or lease.
         - Leases grow etcd's file over twice as much, because their IDs are longer and
