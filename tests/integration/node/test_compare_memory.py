@@ -329,13 +329,17 @@ def test_calls_give_the_same_results_on_the_node_and_on_etcd(binary):
         seen.append([(event.type, event.key) for event in events])
         etcd.compact(etcd.put("elsewhere"))
         with pytest.raises(CompactedError):
-            list(stale)
+            list(etcd.watch("/big", start_revision=2))
+        # Before 3.4.31, etcd can lose the notice for a full stream (its issue 17529).
+        if isinstance(etcd, miniet.ToyNode) or not is_3_4:
+            with pytest.raises(CompactedError):
+                list(stale)
         etcd.restart()
         with pytest.raises(ClientError):
             list(events)
         seen.append((etcd.get("/short"), etcd.get("/long"), etcd.revision()))
 
-    results = []
+    results, is_3_4 = [], binary == find_binary("etcd", "3.4")
     miniet.compare_memory(experiment, binary)
     on_node, on_etcd = results
     assert on_node == on_etcd
