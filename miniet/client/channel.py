@@ -84,8 +84,8 @@ class Closer:
             return
         self._was_interrupted = True
         # `with condition` keeps its lock if `__enter__` or `__exit__` is interrupted.
-        # Release it here, because only its owner can. Otherwise it would block the
-        # background thread that `close` starts.
+        # Only the interrupted thread can release that lock, so release it now.
+        # Otherwise `close` would wait for the lock forever on its background thread.
         for frame, _ in walk_tb(trace):
             if frame.f_code.co_qualname in _LOCKING:
                 with suppress(RuntimeError):  # it was not held

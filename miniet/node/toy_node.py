@@ -73,10 +73,12 @@ class ToyNode(Calls, limits.PointsToServer):
 
     It has the built-in client's calls, and each call takes full effect before it
     returns. Its clock moves only with `advance`. Use it on the thread that created it.
-    On a full disk, whatever commits the backend raises `DataError`, even `print(node)`.
-    After that, or after Ctrl-C in a call or a commit, calls raise `RuntimeError`.
-    `print(node)`, `memory` and `close` then still work. If only the copy of a
-    `defragment` does not fit, it raises `ClientError`, and the node keeps working.
+
+    If the disk is full, a commit of the backend raises `DataError`; even `print(node)`
+    commits. A failed commit, or Ctrl-C in a call or a commit, makes the node unusable:
+    later calls raise `RuntimeError`, except `print(node)`, `memory` and `close`.
+    If `defragment` has no room for its copy, it raises `ClientError`, and the node
+    keeps working.
 
     `raft_log`, `key_index`, `backend`, `lease_heap` and `watchers` are the structures
     themselves. They support `len`, iteration, `in` and `[]`; do not change them.

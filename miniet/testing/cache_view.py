@@ -16,8 +16,8 @@ class CacheView:
     """
 
     def __init__(self, server: Any, endpoint: Any, keys: Iterable[bytes]) -> None:
-        # Only a `SecondEndpoint` can identify its connections. If the user passes
-        # another proxy, select watchers and calls by their keys alone.
+        # A `SecondEndpoint` reports which connections pass through it; other proxies
+        # do not. With those, any client's watcher or call for `keys` is the cache's.
         port = endpoint._lookup_port() if hasattr(endpoint, "_lookup_port") else None
         self._server, self._scope = server, Scope(tuple(sorted(keys)), port)
         self.failing = partial(server.failing, key=self._scope)

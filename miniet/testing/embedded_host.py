@@ -47,7 +47,7 @@ class EmbeddedHost:
 
     @property
     def can_await_restart(self) -> bool:
-        """Whether the server is an `AsyncServer`, whose loop can run its `restart`."""
+        """Whether `restart()` can be awaited on the event loop of an `AsyncServer`."""
         has_restart = callable(getattr(self._server, "restart", None))
         return has_restart and hasattr(self._owner, "_restart_from_thread")
 

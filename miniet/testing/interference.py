@@ -102,11 +102,12 @@ class Interference:
 
     @contextmanager
     def user_code(self, *, is_read_only: bool = False) -> Iterator[None]:
-        """Wrap a call of the user's `after`, or the entry or exit of their `outage`.
+        """Check that a test's callback does not disturb the history being played.
 
-        Raise `ValueError` if that code empties a memory-only server. Also record which
-        leases of the history it grants or revokes, so that `check_leases` can report
-        them. After the history's last request, nothing is checked.
+        The callbacks are `check_history`'s `after`, and the start and end of `outage`.
+        Raise `ValueError` if one empties a memory-only server. Also record which leases
+        of the history it grants or revokes, so that `check_leases` can report them.
+        After the history's last request, nothing is checked.
 
         Args:
             is_read_only: raise if the code changes the server's revision in any way,

@@ -20,7 +20,7 @@ def diagnose(
         for finding in miniet.diagnose("metrics.txt", "heap.pb.gz").findings:
             print(finding.kind, finding.confidence, finding.title)
 
-    docs/doctor-reference.md has the main limitations. The advised memory limit is also:
+    docs/doctor-reference.md has the main limitations. The advised memory limit can be:
 
     - too low if large values have replaced other data since the snapshot that you pass,
       or are in old revisions whose sizes are only estimated;
@@ -28,7 +28,7 @@ def diagnose(
       (in the WAL, every entry above 256 bytes counts as one);
     - too high if a stalled backup makes unusable pages count as data.
 
-    A cause can be missed or mistaken:
+    The doctor can also miss the cause of high memory usage, or name a wrong one:
 
     - Without a heap profile, an old keys-only read can be sized by values that have
       grown since.

@@ -26,7 +26,7 @@ history, and draws up to 16 items of each structure. On the sandbox's endpoint,
 
 The server has a quota of 64 MiB, and does not sync its files. The Followers and Crash
 lessons have endpoints of their own. The Step action needs a single member, and its
-client never times out. A slow range receives a response under 64 KiB without reading.
+client never times out. A slow range does not delay a response of less than 64 KiB.
 Advancing the clock also shortens the 30 s for which a leader delays log truncation
 after sending a snapshot.
 
