@@ -121,6 +121,8 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
         self.reclaimed_bytes_total = 0  # by defragmentations
         self._last_commit_operation_count = 0
         self._last_commit_bytes = 0
+        # Key and value bytes of a commit, from its start until `_measure` counts them.
+        self._committing_bytes = 0
         # Size right after the file was opened.
         self._opened_size_bytes = 0
         # `batch_tx.read_bytes` when `forget_reads` was last called.
@@ -323,6 +325,7 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
         assert self._txn is not None
         self._last_commit_operation_count = self._batch_tx.operation_count
         self._last_commit_bytes = self._batch_tx.put_bytes
+        self._committing_bytes = self._batch_tx.put_bytes
         self._batch_tx.suspend(self._finish_commit)
         txn, self._txn = self._txn, None
         self._committer.start(txn, self._env)
@@ -398,6 +401,7 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
         self._page_size_bytes = meta.page_size_bytes
         self._size_bytes = meta.size_bytes
         self._size_in_use_bytes = used * meta.page_size_bytes
+        self._committing_bytes = 0
         self._map_size_bytes = self._env.info()["map_size"]
 
     def bucket_bytes(self, bucket: bytes) -> int | None:
@@ -412,6 +416,15 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
     def size_in_use_bytes(self) -> int:
         """The part of `size_bytes` that holds data."""
         return self._size_in_use_bytes
+
+    @property
+    def stored_bytes(self) -> int:
+        """`size_in_use_bytes`, plus the keys and values that it does not include yet.
+
+        Those are the puts of the open transaction and of a running commit.
+        """
+        pending_bytes = self._batch_tx.put_bytes + self._committing_bytes
+        return self._size_in_use_bytes + pending_bytes
 
     @property
     def size_bytes(self) -> int:

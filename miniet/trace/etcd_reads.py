@@ -46,7 +46,7 @@ class EtcdReads:
         return self._loaded_bytes(query, self._store.current_revision)
 
     def _loaded_bytes(self, query: RangeQuery, at: int) -> int:
-        if self._stored_bytes() < _NOTICED_BYTES:
+        if self._backend.stored_bytes < _NOTICED_BYTES:
             return 0
         index, extents = self._store.index, self._backend.extents(KEY_BUCKET)
         key_count = index.key_count_in(query.key, query.range_end)
@@ -55,7 +55,7 @@ class EtcdReads:
         for offset, weight in self._sample(range(count), _SAMPLED_KEYS):
             if found := index.entry_after(query.key, offset).get(at):
                 loaded_bytes += weight * self._size(extents, found[0], found[1])
-        return min(loaded_bytes, self._stored_bytes())
+        return min(loaded_bytes, self._backend.stored_bytes)
 
     def history_bytes(self, first: int, last: int) -> int:
         """Estimate the bytes of all records from revision `first` to `last`.
@@ -63,13 +63,13 @@ class EtcdReads:
         Returns 0 in two cases: the previous estimate already covered revision `first`,
         or the store is too small to matter (below `_NOTICED_BYTES`).
         """
-        if first in self._history or self._stored_bytes() < _NOTICED_BYTES:
+        if first in self._history or self._backend.stored_bytes < _NOTICED_BYTES:
             return 0
         self._history = range(max(first, 0), last + 1)
         extents = self._backend.extents(KEY_BUCKET)
         sample = self._sample(self._history, _SAMPLED_REVISIONS)
         total = sum(weight * self._txn_bytes(extents, main) for main, weight in sample)
-        return min(total, self._stored_bytes())
+        return min(total, self._backend.stored_bytes)
 
     def _sample(self, items: range, count: int) -> list[tuple[int, int]]:
         """Split `items` evenly; return (a random item, the length) of each slice."""
@@ -99,7 +99,3 @@ class EtcdReads:
         key, backend = revision_key(main, sub), self._backend
         put_bytes = record_size(backend, extents, key)
         return put_bytes or record_size(backend, extents, key + TOMBSTONE_MARK)
-
-    def _stored_bytes(self) -> int:
-        backend = self._backend.statistics()
-        return backend.size_in_use_bytes + backend.uncommitted_bytes

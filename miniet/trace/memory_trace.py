@@ -76,6 +76,9 @@ class MemoryTrace:
     - The summary names a row of new keys that has stopped rising only from 64 KiB.
     - The estimate for etcd omits deletes of over 10,000 keys at once, and calls that
       wait for a lock or an election; it says `at least` if these could be large.
+
+    In a store of 2 MiB or more, a traced range comparison can wait for a backend
+    commit, as a get does. If that commit fails, the txn returns its error.
     """
 
     def __init__(self, start: Handle) -> None:

@@ -2,14 +2,16 @@
 
 import asyncio
 import re
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from itertools import islice
 from random import Random
+from threading import Event
 from unittest.mock import patch
 
 import pytest
 
 import miniet
+from miniet.backend.committer import Committer
 from miniet.client import ClientError, EtcdClient, SlowClient
 from miniet.client.watch import watcher_of
 from miniet.common.units import KIB, MIB
@@ -181,6 +183,48 @@ def test_summary_does_not_count_recent_watchers_as_starting_at_an_old_revision()
                 next(events)
 
     assert "1 watcher of /flag started at an old revision" in summary_of(load)
+
+
+def watch_from_the_start(client):
+    with client.watch("/flag", start_revision=1) as events:
+        next(events)
+
+
+def compare_a_range(client):
+    client.txn(TxnRequest(compare=[{"key": b"/large/", "range_end": b"/large0"}]))
+
+
+@contextmanager
+def committing(client, value_bytes):
+    """Put a value on a disk so slow that its commit ends only if a call waits."""
+    has_started = Event()
+
+    def is_busy(committer):
+        if committer._running:
+            has_started.set()
+        return committer._running is not None
+
+    with patch.object(Committer, "is_busy", property(is_busy)):
+        client.put("/large/0", bytes(value_bytes))
+        assert has_started.wait(60)
+        yield
+
+
+@pytest.mark.parametrize("read", [watch_from_the_start, compare_a_range])
+def test_summary_counts_values_that_the_backend_is_still_committing(read):
+    with miniet.Server(max_request_bytes=8 * MIB) as etcd:
+        (client := etcd.client()).put("/flag")
+        with etcd.trace_memory() as trace, committing(client, 4 * MIB):
+            read(client)
+    assert "etcd would load about 4 MiB" in " ".join(str(trace).split())
+
+
+def test_traced_range_comparison_of_a_small_store_does_not_wait_for_a_commit():
+    with miniet.Server() as etcd, etcd.trace_memory():
+        commit_count = etcd.statistics().backend.commit_count
+        with committing(client := etcd.client(), KIB):
+            compare_a_range(client)
+            assert etcd.statistics().backend.commit_count == commit_count
 
 
 def test_key_table_shows_no_old_revisions_for_puts_made_before_a_server_reset():

@@ -377,6 +377,21 @@ def test_statistics_count_uncommitted_operations_and_bytes(backend: Backend) -> 
     assert statistics.uncommitted_bytes == 0
 
 
+def test_stored_bytes_count_a_put_once_before_during_and_after_its_commit(open_backend):
+    backend = open_backend(in_background=True)
+    empty_bytes = backend.size_in_use_bytes
+    backend.batch_tx.append(KEY_BUCKET, b"a", bytes(99_999))
+    assert backend.stored_bytes == empty_bytes + 100_000
+
+    assert backend.step_commit(0.0)
+    backend.batch_tx.append(KEY_BUCKET, b"b", bytes(99))
+    assert backend.stored_bytes == empty_bytes + 100_100
+
+    backend.wait_committed()
+    assert backend.size_in_use_bytes > empty_bytes + 100_000
+    assert backend.stored_bytes == backend.size_in_use_bytes + 100
+
+
 # Keys that cannot be
 
 
