@@ -419,9 +419,9 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
 
     @property
     def stored_bytes(self) -> int:
-        """`size_in_use_bytes`, plus the keys and values that it does not include yet.
+        """The size of the committed pages in use, plus all uncommitted puts.
 
-        Those are the puts of the open transaction and of a running commit.
+        A put counts with its key and value until its commit has ended.
         """
         pending_bytes = self._batch_tx.put_bytes + self._committing_bytes
         return self._size_in_use_bytes + pending_bytes

@@ -83,9 +83,9 @@ class Closer:
         if error is None or isinstance(error, self._ORDINARY):
             return
         self._was_interrupted = True
-        # `with condition` keeps its lock if `__enter__` or `__exit__` is interrupted.
-        # Only the interrupted thread can release that lock, so release it now.
-        # Otherwise `close` would wait for the lock forever on its background thread.
+        # If Ctrl-C interrupts `__enter__` or `__exit__` of a `threading.Condition` in
+        # grpcio, the condition stays locked, and `Channel.close` would wait forever.
+        # Only the thread that holds a condition can unlock it, so unlock it here.
         for frame, _ in walk_tb(trace):
             if frame.f_code.co_qualname in _LOCKING:
                 with suppress(RuntimeError):  # it was not held

@@ -47,7 +47,7 @@ class EmbeddedHost:
 
     @property
     def can_await_restart(self) -> bool:
-        """Whether `restart()` can be awaited on the event loop of an `AsyncServer`."""
+        """Whether the server has `restart()`, and an event loop to await it on."""
         has_restart = callable(getattr(self._server, "restart", None))
         return has_restart and hasattr(self._owner, "_restart_from_thread")
 

@@ -104,9 +104,11 @@ class Interference:
     def user_code(self, *, is_read_only: bool = False) -> Iterator[None]:
         """Check that a test's callback does not disturb the history being played.
 
-        The callbacks are `check_history`'s `after`, and the start and end of `outage`.
-        Raise `ValueError` if one empties a memory-only server. Also record which leases
-        of the history it grants or revokes, so that `check_leases` can report them.
+        Use this around the function that a test passes to `check_history` as `after`,
+        and around entering and leaving the context manager that it passes as `outage`.
+        Raise `ValueError` if the callback deletes the server's data, by resetting the
+        server or by stopping a server that has no `data_dir`. Record which of the
+        history's leases the callback grants or revokes; `check_leases` reports them.
         After the history's last request, nothing is checked.
 
         Args:

@@ -76,6 +76,8 @@ class MemoryTrace:
     - The summary names a row of new keys that has stopped rising only from 64 KiB.
     - The estimate for etcd omits deletes of over 10,000 keys at once, and calls that
       wait for a lock or an election; it says `at least` if these could be large.
+    - What etcd would load for a watch or a range is estimated from a sample of the
+      records. The sample can miss a few large values among many small ones.
 
     In a store of 2 MiB or more, a traced range comparison can wait for a backend
     commit, as a get does. If that commit fails, the txn returns its error.

@@ -91,12 +91,13 @@ def compare_memory(
     `restart()`. `close()` and `restart()` end all watchers and fail running calls, so
     stop your threads first. An interrupted write can make the heap's measurement fail.
 
-    The heap is measured on a second etcd, so writes can take twice as long on few
-    cores. If that etcd fails, the disk is nearly full, or another client writes or
-    stays connected, the heap is measured on the first etcd instead. With `node=False`,
-    it is then unknown. A few requests of another client can go unnoticed once it has
-    disconnected: ten that add no revision, one write for each lease whose TTL has
-    passed, and two for each write that the quota rejected.
+    Each write is repeated on a second etcd, whose heap is measured. On few cores,
+    writes can therefore take twice as long. If the second etcd fails, the disk is
+    nearly full, or another client writes or stays connected, the heap is measured on
+    the first etcd instead. With `node=False`, it is then unknown. A few requests of
+    another client can go unnoticed once it has disconnected: ten that add no revision,
+    one write for each lease whose TTL has passed, and two for each write that the quota
+    rejected.
 
     Args:
         experiment: takes an object with the node's methods. Each `yield` ends a stage
