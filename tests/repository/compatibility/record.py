@@ -1,4 +1,4 @@
-"""Records the installed miniet as a release, in `releases/NAME`.
+"""Records the data that the installed miniet stores, in `releases/NAME`.
 
     cd tests/repository && RELEASE_VENV/bin/python -m compatibility.record NAME
 
@@ -22,7 +22,7 @@ from tempfile import TemporaryDirectory
 import miniet
 from miniet.pb import rpc_pb2
 
-from . import outputs, surface
+from . import outputs
 from .member import connect, serve
 
 
@@ -77,8 +77,6 @@ def _write_cluster():
 def main(name):
     target = Path(__file__).absolute().with_name("releases") / name
     target.mkdir(exist_ok=True)
-    described = surface.describe() | {"outputs": outputs.describe()}
-    (target / "surface.json").write_text(json.dumps(described, indent=0) + "\n")
     with TemporaryDirectory() as scratch, chdir(scratch):
         states = dict(_write_directories())
         if hasattr(miniet, "Cluster"):

@@ -11,8 +11,8 @@ from tests.repository.compatibility import outputs
 @pytest.mark.extended
 def test_released_http_routes_metrics_and_json_keys_still_exist():
     current, lost = outputs.describe(), set()
-    for release in Path(__file__).with_name("releases").iterdir():
-        released = json.loads((release / "surface.json").read_text())["outputs"]
+    for record in Path(__file__).with_name("releases").glob("*/surface.json"):
+        released = json.loads(record.read_text())["outputs"]
         assert released.keys() <= current.keys()
         for name, keys in released.items():
             missing = set(keys.split()) - set(current[name].split())

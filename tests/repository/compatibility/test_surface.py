@@ -34,7 +34,9 @@ NOT_RESTORED = {
 }
 
 
-@pytest.fixture(params=sorted(each.name for each in RELEASES.iterdir()))
+@pytest.fixture(
+    params=sorted(each.parent.name for each in RELEASES.glob("*/surface.json"))
+)
 def released(request):
     described = json.loads((RELEASES / request.param / "surface.json").read_text())
     return described | {"lost": NOT_RESTORED if request.param == "7011879" else set()}
