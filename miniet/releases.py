@@ -45,6 +45,9 @@ MAX_REQUEST_BYTES = 3 << 19
 MAX_TXN_OPS = 128
 """Default of --max-txn-ops in all releases."""
 
+MAX_WALS = 5
+"""Default of --max-wals in all releases."""
+
 DEFAULT_RELEASE = "3.6"
 """The release that miniet emulates by default."""
 ARTICLE_RELEASE = "3.4"

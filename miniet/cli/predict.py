@@ -23,10 +23,13 @@ from miniet.common.units import parse_size
 from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.diagnosis import diagnose
 from miniet.diagnosis.doctor.ledger import reconciled
-from miniet.diagnosis.doctor.limit import (
-    MEMORY_VOLUME,
-    Sizing,
-    unmeasured_load,
+from miniet.diagnosis.doctor.limit import Sizing
+from miniet.diagnosis.doctor.withheld import (
+    WRITE_RATE,
+    unbounded_files,
+    unknown_flags,
+    unknown_values,
+    unknown_writes,
     withheld_note,
 )
 from miniet.diagnosis.evidence import Evidence
@@ -294,15 +297,17 @@ def _limit_report(
 ) -> tuple[Document, dict[str, Any]]:
     limit, observed = limits
     title = f"Memory limit for {subject.title}"
-    page = limit_page(title, limit, listing_clients=listing_clients, observed=observed)
+    missing = subject.why_no_limit() if isinstance(subject, _Captured) else ""
+    missing = missing or limit.lacks_write_rate * f"{WRITE_RATE}; pass --write-rate"
     document = {
         "profile": subject.profile.name,
-        "limit": to_json(limit),
-        "limit_for_observed_workload": to_json(observed),
+        "limit": None if missing else to_json(limit),
+        "limit_for_observed_workload": None if missing else to_json(observed),
     }
-    if isinstance(subject, _Captured) and (note := subject.why_no_limit()):
-        page = Document(title, [Paragraph(note)])
-        document["notes"] = [f"{note} `limit` is only a lower bound."]
+    if missing:
+        note = withheld_note(missing)
+        return Document(title, [Paragraph(note)]), document | {"notes": [note]}
+    page = limit_page(title, limit, listing_clients=listing_clients, observed=observed)
     return page, document
 
 
@@ -471,19 +476,12 @@ class _Captured:
         )
 
     def why_no_limit(self) -> str:
-        """Return why the doctor would advise no memory limit; empty if it would."""
+        """Return the missing fact that a memory limit depends on; empty if none."""
         case = Case(capture=self.evidence.capture, collected=self.evidence)
-        if case.facts.has_unmeasured_tmpfs:
-            return withheld_note(MEMORY_VOLUME)
-        # Look for missing measurements only if the raft log's length is known.
-        # Otherwise the report already says that the memory limit is only a lower bound.
-        is_measured = self.capture.product and case.knows("raft_entry_count")
-        unknown = unmeasured_load(case) if is_measured else None
-        # The message ends by asking the user to pass one more source. Say to pass it to
-        # `miniet doctor`, because `miniet predict` takes only one source.
-        if unknown and unknown.asks_for_source:
-            unknown = replace(unknown, text=f"{unknown.text} to `miniet doctor`")
-        return withheld_note(unknown) if unknown else ""
+        if not self.capture.product:  # only counts, which describe a planned member
+            return ""
+        checks = unbounded_files, unknown_values, unknown_writes, unknown_flags
+        return next(filter(None, (check(case) for check in checks)), "")
 
     def limits(self, listing_clients: int, write_rate: int | None) -> _Limits:
         evidence, capture = self.evidence, self.capture
@@ -512,7 +510,7 @@ class _Captured:
         )
         sizing = Sizing(case, (), listing_clients, replication=replication)
         release = "" if is_same else capture.profile
-        return sizing.for_release(release, self.variables), None
+        return sizing.worst_case(release, self.variables), None
 
 
 def _read_counts(

@@ -20,13 +20,9 @@ def diagnose(
         for finding in miniet.diagnose("metrics.txt", "heap.pb.gz").findings:
             print(finding.kind, finding.confidence, finding.title)
 
-    docs/doctor-reference.md has the main limitations. The advised memory limit can be:
-
-    - too low if large values have replaced other data since the snapshot that you pass,
-      or are in old revisions whose sizes are only estimated;
-    - too low or too high if txns put several keys, because no metric counts writes
-      (in the WAL, every entry above 256 bytes counts as one);
-    - too high if a stalled backup makes unusable pages count as data.
+    docs/doctor-reference.md has the main limitations. The advised memory limit can be
+    too high if txns put several keys, or if a stalled backup makes unusable pages count
+    as data.
 
     The doctor can also miss the cause of high memory usage, or name a wrong one:
 

@@ -25,13 +25,13 @@ from miniet.diagnosis.doctor.limit import (
     ReducedLimit,
     advise,
     may_cover_old_wal,
-    withheld_note,
 )
 from miniet.diagnosis.doctor.operations import OPERATIONS
 from miniet.diagnosis.doctor.period import Period
 from miniet.diagnosis.doctor.retention import growth_note
 from miniet.diagnosis.doctor.thresholds import LARGE_VALUE_BYTES, POSSIBLE_WEIGHT
 from miniet.diagnosis.doctor.timeline import Timeline
+from miniet.diagnosis.doctor.withheld import withheld_note
 from miniet.diagnosis.evidence.model import Distribution, Evidence
 from miniet.memory.capture import Capture, Source
 from miniet.memory.predict import MemoryLimit
@@ -111,20 +111,17 @@ class Diagnosis:
     largest_prefix: str = ""
     """A sentence on the prefix with the most data; empty if that is unknown."""
     limits: Sequence[MemoryLimit] = ()
-    """The memory limit for the worst case, if no fix is applied. If only files were
-    examined, there is one limit per etcd release."""
+    """The memory limit for the worst case, if no fix is applied. It is empty if no
+    limit is advised, and otherwise has one item."""
     observed_limit: MemoryLimit | None = None
     """The memory limit for the workload that a running member has had so far."""
     limit_after_remedies: ReducedLimit | None = None
     """The predicted limit after the fixes. Diagnose again before you lower a limit."""
     startup_limit_bytes: int | None = None
-    """The memory limit that etcd needs to start on the examined data directory."""
+    """The memory that etcd needs to start on a data directory or snapshot."""
     listing_clients: int = 1
     """The recommended memory limits leave room for this many clients to list all keys
     concurrently."""
-    knows_recent_writes: bool = False
-    """Whether the memory limits use the size of recent writes, not only the mean write
-    size."""
     notes: Sequence[str] = ()
     """The deployment context, and what was skipped or assumed."""
     key_notes: Sequence[str] = ()
@@ -145,7 +142,7 @@ class Diagnosis:
     with lowered raft log flags still replays the old, longer WAL."""
     same_traffic_limit: MemoryLimit | None = None
     """The worst-case memory limit if the present mix of writes and health probes
-    continues; None if the WAL was not read."""
+    continues."""
 
     def __repr__(self) -> str:
         subject = f"<Diagnosis of {self.product or 'etcd'}"
@@ -217,19 +214,19 @@ def diagnose(
         notes.insert(0, withheld_note(reason, findings))
     if (limit := case.ledger.limit_bytes) and advice.leaves_open(limit):
         not_judged.append(("the memory limit", "the memory that the member needs"))
+    limits = [advice.worst_case] if advice.worst_case else []
     return Diagnosis(
         findings=findings,
         not_judged=not_judged,
         ledger=case.ledger,
         largest_prefix=storage.largest_prefix(case),
-        limits=advice.worst_case,
+        limits=limits,
         observed_limit=advice.observed,
         same_traffic_limit=advice.same_traffic,
         limit_after_remedies=advice.after_remedies,
         limit_during_fixes=advice.with_fixes,
         startup_limit_bytes=advice.startup_bytes,
         listing_clients=listing_clients,
-        knows_recent_writes=advice.knows_recent_writes,
         notes=notes,
         key_notes=key_notes,
         background=background,
@@ -238,7 +235,7 @@ def diagnose(
         time_s=case.capture.time_s,
         timeline=period.timeline(),
         has_log_forecast=case.is_running and (has_log_finding or bool(forecast)),
-        may_cover_old_wal=any(may_cover_old_wal(case, n) for n in advice.worst_case),
+        may_cover_old_wal=any(may_cover_old_wal(case, n) for n in limits),
     )
 
 

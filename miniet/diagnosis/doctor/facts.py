@@ -156,9 +156,7 @@ class Facts(RaftFacts):
             likely = min(likely, max(self.batch_bytes, _batches_bytes(records)))
             return likely, likely
         others = _largest_bytes(records, inf) - largest
-        # If the other records exceed the database's bytes in use, the scan
-        # overestimated the history. Ignore that estimate.
-        if others > _PAGE_FACTOR * in_use:
+        if not (keys and keys.is_exact):  # an estimate of them is no lower bound
             others = 0
         others = max(others, _RECORD_BYTES * (self.counts.key_count - BATCH_OPERATIONS))
         return likely, max(likely, in_use - others)

@@ -5,6 +5,7 @@ Neither is below the observed peak or the usage at an OOM kill. The worst case a
 raft log full of the newest writes, and clients that list all keys. The limit that the
 doctor advises also covers the memory that its remedies need while they run. It does not
 extrapolate the write rate; only the limit predicted for after the fixes does.
+`withheld` lists the facts without which there is no limit.
 """
 
 from collections.abc import Mapping, Sequence
@@ -28,7 +29,6 @@ from miniet.diagnosis.doctor.findings.raft import (
     advised_flags,
     burst_bytes,
     entry_bytes,
-    knows_entry_bytes,
     mean_entry_bytes,
     write_bytes,
 )
@@ -42,7 +42,16 @@ from miniet.diagnosis.doctor.retention import (
 )
 from miniet.diagnosis.doctor.setting_forms import can_configure
 from miniet.diagnosis.doctor.step_memory import steps_bytes, with_precondition
-from miniet.diagnosis.doctor.thresholds import LIMIT_SHARE, NOISE_BYTES, RECENT_S
+from miniet.diagnosis.doctor.thresholds import LIMIT_SHARE, NOISE_BYTES
+from miniet.diagnosis.doctor.withheld import (
+    CLIENTS,
+    WRITE_RATE,
+    unbounded_files,
+    unknown_flags,
+    unknown_usage,
+    unknown_values,
+    unknown_writes,
+)
 from miniet.diagnosis.evidence.traffic import ALLOCATION_FACTOR
 from miniet.memory.capture import Capture, Source
 from miniet.memory.go_numbers import go_integer
@@ -50,8 +59,6 @@ from miniet.memory.predict import MemoryLimit, limit_of, under_release
 from miniet.memory.predict.calibration import SEGMENT_BYTES
 from miniet.memory.predict.limit import (
     DEFRAGMENTED_COPIES,
-    LEARNT_ENTRIES,
-    MARGIN,
     Observed,
     Situation,
     Term,
@@ -63,18 +70,7 @@ from miniet.memory.predict.raft_log import (
     LogLength,
     Replication,
 )
-from miniet.releases import CURRENT, release_of
-
-
-@dataclass(frozen=True, slots=True)
-class Unknown:
-    """A missing fact that prevents the doctor from advising a memory limit."""
-
-    text: str
-    """The fact, and how to obtain it."""
-    asks_for_source: bool = False
-    """Whether `text` ends by asking the user to pass another source."""
-
+from miniet.releases import MAX_WALS
 
 _FREED_BY = {
     "raft-log": Part.RAFT_LOG,
@@ -90,35 +86,15 @@ _FREED_BY = {
     "history": Part.MAPPED_FILE,
     **{each.kind: part for part, each in OPERATIONS.items() if not each.is_routine},
 }
-RAISE_FIRST = "The fixes need more memory, so first"
-SET_FIRST = "First set the memory limit to at least"
-_FIND_OUT = f"{RAISE_FIRST} find out how much; see the note on the memory limit."
+_FIND_OUT = (
+    "These steps can need more memory than the member uses now. If it has a memory "
+    "limit, first remove that, or find out how much they need; see the note on the "
+    "memory limit."
+)
 LIMIT_KINDS = ("memory-limit", "oom-kill", "limit-too-low")
 _LIMIT_SUFFICES = by_hand(
     "The present limit is well above the usage at the kill. Unless it was raised since "
     "then, check whether the node ran out of memory."
-)
-_MAX_WALS = 5
-"""The default of --max-wals."""
-_UNLIMITED_WAL = Unknown(
-    "the WAL on tmpfs, which grows without bound because max-wals is 0; set it to "
-    f"{_MAX_WALS}, or move the WAL to a disk"
-)
-MEMORY_VOLUME = Unknown(
-    "the size of the files on a volume in memory, which count against the limit; run "
-    "`miniet doctor` on the running member's host, or move the data to a disk"
-)
-VALUE_SIZES = Unknown(
-    "the sizes of the values, which decide what a defragmentation needs; diagnose one "
-    "member again, and also pass its data directory or a new snapshot file",
-    asks_for_source=True,
-)
-_ON_HOST = "run `miniet doctor` as root on the member's host"
-_UNREAD_WAL = Unknown(f"the size of the WAL; {_ON_HOST}")
-_SHORT_WAL = Unknown("the size of the writes, of which the WAL has too few")
-_DAMAGED_VALUES = Unknown(
-    "the sizes of the values, which the damaged files do not show; pass an intact "
-    "snapshot instead, if necessary from another member"
 )
 _OPEN_WALS = 2
 """WAL files that always exist: the one being written, and a preallocated one."""
@@ -157,24 +133,7 @@ class Sizing:
     longer be defragmented or scanned. So the memory limit allows only for an average
     batch of defragmented records, not for the largest batch."""
 
-    def worst_case(self) -> list[MemoryLimit]:
-        """Return the worst-case limit without any fix.
-
-        For files, there is one limit for each release that can open them. The list is
-        empty if the member's contents, usage or release are unknown.
-        """
-        case = self.case
-        if not case.knows("backend_in_use_bytes"):
-            return []
-        if not case.is_running:
-            newer = (
-                r for r in map(release_of, CURRENT) if r.minor >= case.release.minor
-            )
-            return [self.for_release(release.line) for release in newer]
-        is_known = case.ledger.resident_bytes is not None and case.facts.knows_release
-        return [self.for_release()] if is_known else []
-
-    def for_release(
+    def worst_case(
         self, release: str = "", variables: Mapping[str, str] | None = None
     ) -> MemoryLimit:
         """Return the worst-case limit for a release, by default the member's own.
@@ -246,7 +205,7 @@ class Sizing:
             # The peak memory of the large ranges is unknown. They caused no visible
             # spike, but may have reused heap that the fixes would remove.
             return None
-        if not fixed or limit.lacks_write_rate:
+        if not fixed:
             return None
         return ReducedLimit(limit.limit_bytes, limit.go_limit_bytes, [*fixed.values()])
 
@@ -370,11 +329,10 @@ class Advice:
     """A member's memory limits, and its findings, adjusted to agree with them."""
 
     findings: Sequence[Finding]
-    worst_case: Sequence[MemoryLimit] = ()
+    worst_case: MemoryLimit | None = None
     observed: MemoryLimit | None = None
     after_remedies: ReducedLimit | None = None
-    knows_recent_writes: bool = False
-    withheld: Unknown | None = None
+    withheld: str = ""
     """The missing fact that prevents advising a limit, if any."""
     startup_bytes: int | None = None
     with_fixes: MemoryLimit | None = None
@@ -390,53 +348,65 @@ class Advice:
 def advise(period: Period, findings: Sequence[Finding], listing_clients: int) -> Advice:
     """Return the memory limits that suffice throughout a period."""
     case, facts = period.present, period.present.facts
-    if reason := _unknown_fact(period):
-        return Advice(_raising_first(case, findings, None), withheld=reason)
+    if not case.knows("backend_in_use_bytes"):
+        return Advice(findings)
+    if not case.is_running:
+        return _for_startup(case, findings)
+    if case.ledger.resident_bytes is None:
+        return Advice(findings)
+    if missing := unknown_usage(period):
+        return Advice(_raising_first(case, findings, None), withheld=missing)
     logs = [each.cause.full_log_bytes for each in period.episodes if each.cause]
     full_log, least = max(logs, default=0), _least_bytes(period, findings)
     now = Sizing(case, findings, listing_clients, full_log, facts.replication, least)
     sizings = [replace(now, case=at, is_past=at is not case) for at in period.peaks]
-    sizing, limits = max(
-        ((each, each.worst_case()) for each in sizings),
-        key=lambda pair: [limit.limit_bytes for limit in pair[1]],
-    )
-    is_recent = bool(full_log or sizing.case.facts.recent_write_bytes)
-    if not limits:
-        return Advice(findings, startup_bytes=_startup_bytes(case, 0))
     steps = steps_bytes(facts, findings, Sizing(case, findings).observed_workload())
-    if not case.is_running:
-        startup = _startup_bytes(case, steps)
-        if startup:
-            findings = _raising_first(case, findings, steps)
-        limits = [] if unmeasured_load(case) else limits
-        return Advice(
-            findings, limits, knows_recent_writes=is_recent, startup_bytes=startup
-        )
     least = max(least, steps, *(each.later_bytes() for each in sizings))
-    limits = replace(sizing, least_bytes=least).worst_case()
-    observed = max((each.observed_workload() for each in sizings), key=_size)
     raised = [replace(each, least_bytes=least) for each in sizings]
     needed = max((each.observed_workload() for each in raised), key=_size)
     findings = _in_agreement(case, findings, needed, sizings)
+    if missing := unbounded_files(case):
+        return Advice(_raising_first(case, findings, None), withheld=missing)
     is_too_low = any(each.kind in LIMIT_KINDS for each in findings)
     must_rise = is_too_low or any(s.lacks_limit for f in findings for s in f.steps)
     findings = _raising_first(case, findings, steps, must_rise * needed.limit_bytes)
-    lacks_writes = all(map(_unmeasured_writes, period.peaks))
-    if facts.needs_value_sizes or lacks_writes or _unknown_growth(case):
-        return Advice(findings, withheld=unmeasured_load(case))
-    reduced = _after_remedies(period, sizings)
+    sizing = max(sizings, key=lambda each: each.worst_case().limit_bytes)
+    worst_case = replace(sizing, least_bytes=least).worst_case()
+    lacks_writes = all(map(unknown_writes, period.peaks))
+    if missing := (
+        unknown_values(case)
+        or lacks_writes * unknown_writes(case)
+        or unknown_flags(case)
+        or worst_case.lacks_write_rate * f"{WRITE_RATE}; also pass a recording"
+    ):
+        return Advice(findings, withheld=missing)
     # The worst case assumes a full raft log under the present flags. If a finding
     # lowers those flags, the log never gets that long, so advise the limit for the
     # observed workload instead.
     advised = needed if is_too_low or any(each.flags for each in findings) else None
-    findings = [_naming_limit(each, advised or limits[0]) for each in findings]
-    advice = Advice(findings, limits, observed, reduced, is_recent, with_fixes=advised)
-    # `same_traffic` averages the sizes of writes and of small entries such as health
-    # probes. Only the WAL shows that mix.
-    if case.evidence.wal is None:
-        return advice
-    same = max((each.same_traffic() for each in raised), key=_size)
-    return replace(advice, same_traffic=same)
+    return Advice(
+        [_naming_limit(each, advised or worst_case) for each in findings],
+        worst_case,
+        observed=max((each.observed_workload() for each in sizings), key=_size),
+        after_remedies=_after_remedies(period, sizings),
+        with_fixes=advised,
+        same_traffic=max((each.same_traffic() for each in raised), key=_size),
+    )
+
+
+def _for_startup(case: Case, findings: Sequence[Finding]) -> Advice:
+    """Return what etcd needs to start on a member's files. They show no clients."""
+    startup = startup_limit_bytes(case)
+    if case.capture.source is Source.SNAPSHOT:
+        startup *= not case.files.damages
+    elif case.knows("raft_entry_count"):
+        load = Sizing(case, findings).observed_workload()
+        steps = steps_bytes(case.facts, findings, load)
+        startup = max(startup, rounded_limit(steps))
+        findings = _raising_first(case, findings, steps)
+    else:
+        startup = 0
+    return Advice(findings, withheld=CLIENTS, startup_bytes=startup or None)
 
 
 def may_cover_old_wal(case: Case, limit: MemoryLimit) -> bool:
@@ -465,109 +435,9 @@ def _naming_limit(finding: Finding, limit: MemoryLimit) -> Finding:
     if not (finding.steps and finding.steps[0].lacks_limit):
         return finding
     advised = limit_text(limit.limit_bytes, limit.go_limit_bytes)
-    text = f"{SET_FIRST} {advised}."
+    text = f"First set the memory limit to at least {advised}."
     step = Step(How.BY_HAND, text, demands_limit=True, limit_request=text)
     return replace(finding, steps=[step, *finding.steps[1:]])
-
-
-def _unknown_fact(period: Period) -> Unknown | None:
-    """Return which missing fact prevents advising even a minimum limit, if any."""
-    case, facts = period.present, period.present.facts
-    if facts.has_unmeasured_tmpfs:
-        return MEMORY_VOLUME
-    if not (case.is_running and case.ledger.resident_bytes):
-        return None
-    if not facts.knows_release:
-        source = "miniet does not know" if facts.version else "no source shows"
-        return Unknown(f"the etcd release, which {source}")
-    if facts.was_oom_killed and not (killed_bytes(case) or period.kills):
-        return Unknown(
-            "the size at the OOM kill; pass --memory-limit or the kernel log"
-        )
-    return _unread_log(case) or (
-        _UNLIMITED_WAL if facts.has_unlimited_wal_on_tmpfs else None
-    )
-
-
-def _unread_log(case: Case) -> Unknown | None:
-    """Return the missing fact if the raft entries that a restart loads are unknown."""
-    facts, known = case.facts, case.ledger.size(Part.RAFT_LOG)
-    most = known + case.ledger.suspected(Part.RAFT_LOG)
-    if facts.has_new_log_flags and not (facts.is_log_read or facts.profiled):
-        # Without the WAL or a profile, the raft log's size in the ledger is a guess
-        # based on unexplained heap. Only the bytes written since startup are certain.
-        known = min(known, facts.written_bytes)
-    if most - known > max(known, NOISE_BYTES):
-        return _UNREAD_WAL
-    if not facts.needs_wal:
-        return None
-    return _UNREAD_WAL if facts.knows_catch_up else _flags(facts)
-
-
-def _unknown_growth(case: Case) -> Unknown | None:
-    """Return which missing fact leaves a full raft log's size unknown, if any."""
-    return _unknown_flags(case) or uncounted_entries(case)
-
-
-def uncounted_entries(case: Case) -> Unknown | None:
-    """Return the missing fact if raft entries may be much larger than estimated.
-
-    Txns with many keys make the counts in the metrics unreliable. That matters if the
-    error could exceed the memory limit's safety margin.
-    """
-    facts = case.facts
-    if facts.is_log_read:
-        return None
-    # Find how much larger than estimated an entry could be. The number of writes is
-    # uncertain because of health probes and other small entries. The number of entries
-    # is uncertain because of multi-key txns. The lowest counts give the largest sizes.
-    largest = facts.put_bytes // max(1, facts.write_count_min)
-    excess = largest - MARGIN * facts.put_bytes / max(1, facts.write_count_max)
-    if facts.may_overcount_entries:
-        largest = facts.written_bytes // max(1, facts.applied_count_min)
-        expected = max(entry_bytes(case), facts.mean_entry_bytes)
-        excess = max(excess, largest - MARGIN * expected)
-    if excess * max(facts.full_log_count, facts.snapshot_count) <= NOISE_BYTES:
-        return None
-    log_may_help = facts.has_all_entries and facts.startup_index is None
-    log = ", or also pass the log of etcd's latest startup" * log_may_help
-    return Unknown(
-        f"the size of the WAL entries, which may each hold many keys; {_ON_HOST}{log}",
-        asks_for_source=log_may_help,
-    )
-
-
-def _unknown_flags(case: Case) -> Unknown | None:
-    """Return the missing fact if unknown raft log flags could double the limit."""
-    facts, each = case.facts, entry_bytes(case)
-    # An unknown --snapshot-catchup-entries matters little once writes have filled the
-    # raft log, because the heap's size then shows the log's length. Health probes alone
-    # are too small to show it.
-    has_cycled = facts.write_count_max > facts.full_log_count
-    is_minor = has_cycled or facts.catch_up_count < facts.log_length.interval
-    if facts.knows_snapshot_count and (facts.knows_catch_up or is_minor):
-        return None
-    # The flag may be lower than assumed, which would mean fewer but larger entries.
-    if not facts.knows_catch_up:
-        each = max(each, facts.mean_entry_bytes)
-    full = each * max(facts.full_log_count, facts.snapshot_count, facts.write_count_max)
-    is_large = full > facts.least_limit_bytes + SEGMENT_BYTES
-    return (
-        _flags(facts) if is_large and case.is_running and not case.is_miniet else None
-    )
-
-
-def _flags(facts: Facts) -> Unknown:
-    host = f"{_ON_HOST}, or " * (facts.evidence.wal is None)
-    return Unknown(
-        f"the raft log flags; {host}also pass etcd's startup log", asks_for_source=True
-    )
-
-
-def _startup_bytes(case: Case, steps: int) -> int | None:
-    if not _has_wal(case):
-        return None
-    return max(startup_limit_bytes(case), rounded_limit(steps))
 
 
 def _raising_first(
@@ -583,67 +453,17 @@ def _raising_first(
     if case.is_miniet or (not present and case.facts.own_cgroup):
         return findings
     if needed is None:
-        is_at_risk = present or _unread_log(case)
-        return with_precondition(findings, _FIND_OUT) if is_at_risk else findings
+        return with_precondition(findings, _FIND_OUT)
     if needed <= (present or highest_bytes(case)):
         return findings
     action = (
         "raise the memory limit to" if present else "check that any memory limit is"
     )
     least = rounded_limit(max(needed, advised)) // MIB
-    text = f"{RAISE_FIRST} {action} at least {least} MiB."
+    text = f"The fixes need more memory, so first {action} at least {least} MiB."
     if case.facts.needs_value_sizes:
         return with_precondition(findings, _FIND_OUT)
     return with_precondition(findings, text, demands_limit=True)
-
-
-def withheld_note(unknown: Unknown, findings: Sequence[Finding] = ()) -> str:
-    """Return the note that explains why no full memory limit is advised."""
-    reason = unknown.text
-    if any(step.demands_limit for finding in findings for step in finding.steps):
-        return f"The limit in the steps is a minimum. The full one depends on {reason}."
-    return f"No memory limit is advised, because it depends on {reason}."
-
-
-def unmeasured_load(case: Case) -> Unknown | None:
-    """Return which missing fact prevents predicting memory use, if any."""
-    return (
-        unmeasured_contents(case) or _unmeasured_writes(case) or _unknown_growth(case)
-    )
-
-
-def unmeasured_contents(case: Case) -> Unknown | None:
-    """Return which fact a memory limit lacks: WAL size, value sizes, or None."""
-    files = case.capture.files
-    values = _DAMAGED_VALUES if files and files.damages else VALUE_SIZES
-    return _unread_log(case) or (values if case.facts.needs_value_sizes else None)
-
-
-def _unmeasured_writes(case: Case) -> Unknown | None:
-    facts = case.facts
-    if not case.is_running:
-        is_short = _has_wal(case) and not knows_entry_bytes(case)
-        return _SHORT_WAL if is_short else None
-    if facts.has_unread_load:
-        return _UNREAD_WAL
-    retry = f"try again after {LEARNT_ENTRIES} writes of the usual load"
-    if not knows_entry_bytes(case):
-        wal_may_help = facts.is_restarted and not facts.is_log_read
-        retry += ", or pass the data directory" * wal_may_help
-        return Unknown(
-            f"the size of the writes, of which too few were measured; {retry}",
-            asks_for_source=wal_may_help,
-        )
-    is_new = facts.is_restarted and 0 < facts.uptime_s < RECENT_S
-    if is_new and facts.load_count < LEARNT_ENTRIES and not facts.was_oom_killed:
-        return Unknown(
-            f"the clients, which may not have resumed since the restart; {retry}"
-        )
-    return None
-
-
-def _has_wal(case: Case) -> bool:
-    return case.capture.source is Source.DIRECTORY and case.knows("raft_entry_count")
 
 
 def _size(limit: MemoryLimit | ReducedLimit) -> int:
@@ -720,9 +540,10 @@ def limit_too_low(case: Case, needed: MemoryLimit) -> Finding | None:
     advised = limit_text(needed.limit_bytes, needed.go_limit_bytes)
     advice = f"Raise the memory limit to at least {advised}."
     step = Step(How.BY_HAND, advice, demands_limit=True)
-    if case.facts.needs_value_sizes:
+    if unbounded_files(case) or unknown_values(case):
         step = by_hand("Raise the memory limit; see the note on it.")
-    elif needed.largest.situation is Situation.DEFRAGMENTATION:
+    is_defragmentation = needed.largest.situation is Situation.DEFRAGMENTATION
+    if is_defragmentation and not unknown_values(case):
         likely, most = case.facts.batch_range
         # Do not report the memory limit as too low for the worst-case defragmentation
         # alone. Compare it with the memory for a batch of the likely size.
@@ -733,7 +554,7 @@ def limit_too_low(case: Case, needed: MemoryLimit) -> Finding | None:
         kind="limit-too-low",
         title=f"The memory limit of {size(present)} is too low for this workload",
         evidence=(
-            f"The member needs about {rough_size(least)} of "
+            f"The member needs at least {rough_size(least)} of "
             f"unreclaimable memory {needed.largest.situation.label}.",
         ),
         steps=[step],
@@ -749,7 +570,7 @@ def pinned_bytes(facts: Facts) -> int:
         return max(facts.locked_bytes, facts.lockable_bytes)
     rate = facts.replication.rate
     # etcd preallocates one more WAL file, and deletes none newer than its snapshot.
-    files = (go_integer(facts.setting("max-wals")) or _MAX_WALS) + 1
+    files = (go_integer(facts.setting("max-wals")) or MAX_WALS) + 1
     each = max(facts.mean_entry_bytes, facts.knows_mean_write * facts.mean_write_bytes)
     unsnapped = facts.snapshot_count * each + _OPEN_WALS * SEGMENT_BYTES
     wal = max(files * SEGMENT_BYTES, unsnapped)

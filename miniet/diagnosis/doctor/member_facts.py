@@ -287,16 +287,6 @@ class MemberFacts(Traffic):
         return (process and process.tmpfs_bytes) or 0
 
     @property
-    def has_unmeasured_tmpfs(self) -> bool:
-        """Whether the member's files are in memory, and their size is unknown.
-
-        That happens if only a manifest shows the memory-backed volume.
-        """
-        process = self.evidence.process
-        is_measured = process is not None and process.tmpfs_bytes is not None
-        return self.evidence.configuration.has_memory_volume and not is_measured
-
-    @property
     def has_unlimited_wal_on_tmpfs(self) -> bool:
         """Whether the WAL is on tmpfs, and etcd never deletes old WAL files."""
         has_wal = self.tmpfs_bytes - self.counts.backend_size_bytes > SEGMENT_BYTES // 2

@@ -32,7 +32,7 @@ from math import ceil
 
 from miniet.diagnosis.doctor import rates
 from miniet.diagnosis.doctor.member_facts import MemberFacts
-from miniet.diagnosis.doctor.thresholds import CONTINUING_SHARE, NOISE_BYTES
+from miniet.diagnosis.doctor.thresholds import CONTINUING_SHARE
 from miniet.diagnosis.evidence.entry_sizes import (
     CHUNK_ENTRIES,
     PROBE_BYTES_MAX,
@@ -48,7 +48,7 @@ from miniet.diagnosis.evidence.traffic import (
     V2_WRITES,
 )
 from miniet.memory.go_numbers import go_integer
-from miniet.memory.predict.limit import LEARNT_ENTRIES, is_learnt
+from miniet.memory.predict.limit import LEARNT_ENTRIES, MARGIN, is_learnt
 from miniet.memory.predict.raft_log import CATCH_UP, LogLength, Replication
 from miniet.releases import CATCHUP_ENTRIES, MAX_REQUEST_BYTES, MAX_TXN_OPS
 
@@ -216,50 +216,16 @@ class RaftFacts(MemberFacts):
 
     @property
     def wal_replay_bytes(self) -> int:
-        """An upper bound on the WAL bytes that a restart replays.
+        """The WAL bytes that a restart replays; 0 if the WAL was not read.
 
         From 3.6 on, etcd also truncates the in-memory raft log between snapshots on
-        disk, so the WAL can be much longer than the log. The result is 0 if the size of
-        the raft log is a good enough estimate, as it is before 3.6.
+        disk, so the WAL can be much longer than the log. Before 3.6, the result is 0,
+        because the size of the raft log is a good enough estimate.
         """
-        if not (self.release.memory_snapshot_count and self.is_running):
+        wal = self.evidence.wal
+        if not (wal and self.release.memory_snapshot_count and self.is_running):
             return 0
-        if wal := self.evidence.wal:
-            return max(wal.replay_bytes, wal.size_bytes)
-        if self.knows_catch_up and self._wal_count <= 3 * self.full_log_count:
-            return 0
-        most = self._wal_count * self.request_bytes_max
-        return min(most, self.written_bytes + self._earlier_wal_bytes)
-
-    @property
-    def _wal_count(self) -> int:
-        """An upper bound on the entries since the last snapshot on disk."""
-        last = self.counts.raft_last_index
-        return min(last, self.snapshot_count) if self.knows_snapshot_count else last
-
-    @property
-    def _earlier_wal_bytes(self) -> int:
-        """An upper bound on the WAL bytes from before startup.
-
-        Startup loaded all of them, so they cannot exceed the heap's peak.
-        """
-        count = 0 if self.raft_snapshots else self._wal_count - self.applied_count
-        return min(max(0, count) * self.request_bytes_max, self.heap_peak_bytes)
-
-    @property
-    def needs_wal(self) -> bool:
-        """Whether advising a memory limit requires reading the WAL first.
-
-        It does if the entries that a restart replays could double the limit.
-        """
-        count = min(self._wal_count, self.snapshot_count)
-        known = 2 * self.log_payload_bytes(count)
-        if self._earlier_wal_bytes > NOISE_BYTES:
-            known = 0
-        elif not self.knows_catch_up:
-            known = self.live_heap_bytes
-        unread = self.wal_replay_bytes - known
-        return self.evidence.wal is None and unread > self.least_limit_bytes
+        return max(wal.replay_bytes, wal.size_bytes)
 
     @property
     def recent_count(self) -> int:
@@ -367,10 +333,8 @@ class RaftFacts(MemberFacts):
         """A lower bound on the number of writes since startup.
 
         The exact count is unknown, because a mix of failed txns and multi-key txns
-        looks like single-key txns in the metrics. The bound can be too high in two
-        cases. One is a restarted member whose failed txns each ran several reads. The
-        other is an unread WAL, if the number of revoked leases matches the number of
-        multi-key txns.
+        looks like single-key txns in the metrics. Without the WAL, the bound can be too
+        high if the number of revoked leases matches the number of multi-key txns.
         """
         count = max(self._writes_by_keys, self._writes_by_revisions)
         v2_count = self.v2_write_count
@@ -413,11 +377,10 @@ class RaftFacts(MemberFacts):
         """
         puts = self._requests("Put") - self._rejected("Put")
         keys, keys_max = max(0, self.counts.put_total - puts), self._txn_keys_max
-        likely = max(
-            min(self._batch_count, keys // 2),
-            keys - (keys_max - 1) * self._batch_count_max,
-        )
+        likely = keys - (keys_max - 1) * self._batch_count_max
         if self._changing_request_count is not None:
+            # `_batch_count` may include failed txns, which create no revision.
+            likely = max(likely, min(self._batch_count, keys // 2))
             likely = min(likely, self._changing_request_count - puts)
         certain = max(
             ceil(keys / keys_max),
@@ -586,6 +549,23 @@ class RaftFacts(MemberFacts):
         size = writes.size_bytes if writes else self.counts.raft_payload_bytes
         most = count * self.request_bytes_max
         return self.is_log_read and is_learnt(count, min(size, most))
+
+    @property
+    def knows_write_size(self) -> bool:
+        """Whether writes were measured that small entries cannot have diluted.
+
+        The WAL does not show which txns failed, and the metrics count only those since
+        startup. So an earlier process's entries count only if nearly all of them are
+        certain to have put a key.
+        """
+        if self.knows_mean_write or not self.knows_log_writes:
+            return self.knows_mean_write
+        writes = self._wal_writes
+        if self.is_running and not self.is_restarted:
+            return True
+        if writes is None:
+            return False
+        return writes.count <= MARGIN * (writes.count - writes.conditional_count)
 
     @property
     def _typical_writes(self) -> WalWrites | None:

@@ -306,10 +306,6 @@ class _Projection:
         elif grows_forever and not is_full and 0 < quota - stored < _WEEK_S * growth:
             left = duration((quota - stored) / growth)
             yield f"If nothing compacts it, the backend reaches its quota in {left}."
-        if facts.has_unlimited_wal_on_tmpfs:
-            yield "No limit is enough: with max-wals=0, the WAL on tmpfs only grows."
-        if facts.has_unmeasured_tmpfs:
-            yield "The data files are on a volume in memory; add them to any limit."
         if scenario.catch_up_count < facts.catch_up_count:
             yield RESTART_READS_WAL
         if stored < facts.counts.backend_size_bytes / 2:

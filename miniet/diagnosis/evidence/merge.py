@@ -106,8 +106,15 @@ def _rank(part: Evidence) -> tuple[int, float]:
 
 
 def _as_of_now(keys: KeyFacts, part: Evidence, parts: Sequence[Evidence]) -> KeyFacts:
-    """Mark a key scan as incomplete if the backend has grown much since the scan."""
-    then = part.capture.counts
+    """Remove from an earlier key scan what later writes may have made wrong.
+
+    The scan is incomplete if the backend has grown much since. Any write can have
+    replaced small records with large ones, unless the scan read the member's own file.
+    """
+    then, files = part.capture.counts, part.capture.files
+    newest = max(each.capture.counts.current_revision for each in parts)
+    if files and not files.is_in_use and newest > then.current_revision:
+        keys = replace(keys, live_records=None, old_records=None)
     is_outgrown = any(
         now.current_revision > then.current_revision > 0
         and now.backend_in_use_bytes > then.backend_in_use_bytes + _UNSCANNED_BYTES_MAX

@@ -321,8 +321,8 @@ class WalWrites:
     count: int
     size_bytes: int
     conditional_count: int
-    """Number of writes that are txns with a comparison, and so may have changed
-    nothing."""
+    """Number of writes that may have put no key: txns with a comparison, and large
+    entries without a put, such as txns that only delete."""
     recent_bytes: Sequence[int]
     """Mean entry size in bytes of the newest 100 writes, the newest 200, and so on up
     to 500."""

@@ -21,7 +21,6 @@ from miniet.diagnosis.report.doctor_page import (
     two_limits,
 )
 from miniet.diagnosis.report.document import Block, Document, Heading, Paragraph
-from miniet.diagnosis.report.limit import missing_terms
 from miniet.diagnosis.report.sheet import Column, Sheet
 
 _OUTLIER_RATIO = 1.5
@@ -317,17 +316,16 @@ def _brief_limits(members: Sequence[MemberReport]) -> Iterator[Block]:
 def _limit_blocks(cluster: Sequence[MemberReport]) -> Iterator[Block]:
     limited = [member for member in cluster if member.diagnosis.limits]
     if not limited:
+        yield from _brief_limits(cluster)
         return
     most = max(limited, key=lambda member: member.diagnosis.limits[0].limit_bytes)
-    limit = most.diagnosis.limits[0]
     text, sheet = two_limits(_with_highest_traffic(most, cluster))
     if others := ", ".join(member.name for member in limited if member is not most):
         text += (
             f" Give {others} the same limit, because client load and leadership can "
             "move to any member."
         )
-    more = [*missing_terms(limit), diagnose_again(most.diagnosis)]
-    yield Paragraph(" ".join([f"On {most.name}: {text}", *filter(None, more)]))
+    yield Paragraph(f"On {most.name}: {text} {diagnose_again(most.diagnosis)}".strip())
     yield sheet
 
 
@@ -341,8 +339,6 @@ def _with_highest_traffic(
     """
     limits = [m.diagnosis.same_traffic_limit for m in cluster if m.diagnosis.limits]
     highest = max(filter(None, limits), key=lambda n: n.limit_bytes, default=None)
-    if None in limits:  # If one member's limit is unknown, the highest is unknown too.
-        highest = None
     return replace(member.diagnosis, same_traffic_limit=highest)
 
 

@@ -6,10 +6,9 @@ from miniet.common.units import MIB, counted, rough_size, size
 from miniet.diagnosis.doctor.diagnosis import Diagnosis
 from miniet.diagnosis.doctor.finding import Confidence, Finding, How, Severity
 from miniet.diagnosis.doctor.ledger import Ledger
-from miniet.diagnosis.doctor.limit import LIMIT_KINDS, limit_text
+from miniet.diagnosis.doctor.limit import limit_text
 from miniet.diagnosis.doctor.parts import Part, rough_part
 from miniet.diagnosis.doctor.retention import warns_of_quota
-from miniet.diagnosis.doctor.thresholds import NOISE_BYTES
 from miniet.diagnosis.report.document import (
     Bar,
     BarChart,
@@ -22,8 +21,6 @@ from miniet.diagnosis.report.limit import (
     flags_text,
     largest_term,
     limit_verdict,
-    missing_terms,
-    releases_sheet,
     terms_sheet,
 )
 from miniet.diagnosis.report.process import container_blocks
@@ -63,16 +60,8 @@ _MOSTLY_MAPPED = (
     "Most of RSS is the backend in the page cache. The kernel reclaims that "
     "under pressure, so it does not cause an OOM kill."
 )
-_FULL_LOG_OF_MEAN = (
-    "The limit rests on the mean size of the writes, and is too low if later writes "
-    "are larger."
-)
 _NO_BYTE_LIMIT = (
     "etcd has no --max-raft-log-bytes, so its raft log would outgrow this server's."
-)
-_FILLED_LOG = (
-    "The table assumes that entries like the present ones fill the raft log up to the "
-    "snapshot count."
 )
 _NO_GROWTH = (
     "If you expect more data or clients, add room for them to the limit and to any "
@@ -272,27 +261,15 @@ def _wholes(capture: Capture | None) -> Iterator[int]:
 def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:
     """Return the recommended memory limit in bytes and its text; (0, "") if none.
 
-    For a running member, the limit covers the load so far and the recommended fixes. If
-    that limit is unknown, the worst-case limit is used.
-
-    For a stopped member, the limit is normally what the member needs to start. The
-    worst-case limit is used instead if it is one to two times that amount, unless a
-    finding reports that the member's current limit is too low.
+    The limit covers the load so far and the recommended fixes. If that limit is
+    unknown, the worst-case limit is used. For files, the result is what startup needs.
     """
-    startup = diagnosis.startup_limit_bytes
+    if startup := diagnosis.startup_limit_bytes:
+        return startup, f"etcd needs {startup // MIB} MiB to start with this data."
     if not diagnosis.limits:
-        return (startup, _to_start(startup)) if startup else (0, "")
-    limit = diagnosis.limits[0]
-    observed, scope = diagnosis.observed_limit, _WORST_CASE
-    is_too_low = any(each.kind in LIMIT_KINDS for each in diagnosis.findings)
-    if startup and (is_too_low or not startup <= limit.limit_bytes <= 2 * startup):
-        more = "--verbose shows the limit for a full raft log."
-        return startup, f"{_to_start(startup)} {more}"
-    if "raft_entry_count" in capture.unseen and capture.source is not Source.SERVER:
-        scope = f"for this data on etcd {limit.profile}"
-    elif capture.source is not Source.SERVER:
-        scope = f"for this data and a full raft log on etcd {limit.profile}"
-    elif needed := diagnosis.limit_during_fixes:
+        return 0, ""
+    limit, scope = diagnosis.limits[0], _WORST_CASE
+    if needed := diagnosis.limit_during_fixes:
         scope = "for the load so far"
         is_shortened = any(each.flags for each in diagnosis.findings)
         if is_shortened or any(each.at_stake_bytes for each in diagnosis.findings):
@@ -302,20 +279,13 @@ def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:
         elif _adds_log(limit, needed) and not is_shortened:
             scope += ", but more of the same writes would enlarge the raft log"
         limit = needed
-    least = "at least " * bool(limit.unknown or limit.lacks_write_rate)
     advised = limit_text(limit.limit_bytes, limit.go_limit_bytes)
     sentences = (
-        f"Memory limit: {least}{advised}, {scope}{_for_etcd(capture)}.",
+        f"Memory limit: {advised}, {scope}{_for_etcd(capture)}.",
         _worst_case_basis(diagnosis) * (scope == _WORST_CASE),
         assumed_flags(diagnosis, limit),
         _second_limit(diagnosis, limit),
         _present_limit(diagnosis, limit),
-        *missing_terms(limit),
-        _FULL_LOG_OF_MEAN
-        * (
-            _adds_log(diagnosis.limits[0], observed)
-            and not diagnosis.knows_recent_writes
-        ),
         "--verbose explains it.",
         diagnose_again(diagnosis),
     )
@@ -335,15 +305,8 @@ def assumed_flags(diagnosis: Diagnosis, limit: MemoryLimit) -> str:
     return f"This limit assumes the {'new' if is_new else 'present'} raft log flags."
 
 
-def _to_start(limit_bytes: int) -> str:
-    return (
-        f"Memory limit: {limit_bytes // MIB} MiB to start with this data. New writes "
-        "need more, so run `miniet doctor` on the member once it serves."
-    )
-
-
 def _for_etcd(capture: Capture) -> str:
-    is_miniet = capture.product.startswith("miniet") and capture.source is Source.SERVER
+    is_miniet = capture.product.startswith("miniet")
     return " (for a real etcd with this load)" * is_miniet
 
 
@@ -351,18 +314,7 @@ def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
     """Return the section on the memory limit; empty if none can be given."""
     if not diagnosis.limits:
         return _paragraph([one_limit(capture, diagnosis)[1]])
-    if capture.source is not Source.SERVER:
-        blocks: list[Block] = [releases_sheet(diagnosis.limits)]
-        if "raft_entry_count" in capture.unseen:
-            blocks.append(Paragraph("These are lower bounds: they omit the raft log."))
-        elif diagnosis.limits[0].terms.get(Term.RAFT_LOG, 0) > max(
-            NOISE_BYTES, 2 * diagnosis.ledger.size(Part.RAFT_LOG)
-        ):
-            blocks.append(Paragraph(_FILLED_LOG))
-        if startup := diagnosis.startup_limit_bytes:
-            blocks.append(Paragraph(f"Startup needs {startup // MIB} MiB."))
-        return blocks
-    limit, observed = diagnosis.limits[0], diagnosis.observed_limit
+    limit = diagnosis.limits[0]
     verdict_text, sheet = two_limits(diagnosis)
     first = [
         "These limits are for a real etcd with the same load."
@@ -370,11 +322,8 @@ def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
         _NO_BYTE_LIMIT * ("max-raft-log-bytes" in capture.flags),
         verdict_text,
         _present_limit(diagnosis, limit),
-        *missing_terms(limit),
     ]
     last = [
-        _FULL_LOG_OF_MEAN
-        * (_adds_log(limit, observed) and not diagnosis.knows_recent_writes),
         _largest_term(diagnosis),
         diagnose_again(diagnosis),
         _NO_GROWTH * (not diagnosis.findings and not diagnosis.ledger.limit_bytes),
@@ -444,10 +393,9 @@ def _second_limit(diagnosis: Diagnosis, first: MemoryLimit) -> str:
     if not observed or (has_new_flags and first is diagnosis.limit_during_fixes):
         return ""
     if same and (_is_lower(same, first) or _is_lower(first, same)):
-        least = "at least " * bool(same.unknown or same.lacks_write_rate)
         return (
             "If the same traffic continues and fills the raft log, the member needs "
-            f"{least}{limit_text(same.limit_bytes, same.go_limit_bytes)}."
+            f"{limit_text(same.limit_bytes, same.go_limit_bytes)}."
         )
     if first.limit_bytes < 10 * observed.limit_bytes:
         return ""

@@ -1,6 +1,6 @@
 """Write a page about the memory limit that a member needs, with settings to paste."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from miniet.common.units import MIB, counted, rough_size, size
@@ -44,10 +44,6 @@ A small limit consists mostly of fixed costs, so no change is worth suggesting.
 _PEAK_SHARE = 0.15
 """The report blames an operation, such as defragmentation, for the memory peak only if
 the operation adds at least this share of the live memory at the peak."""
-_NO_WRITE_RATE = (
-    "The limit does not cover a snapshot send to a follower, because the write rate "
-    "is unknown. Add 35 seconds of writes to it."
-)
 
 
 def limit_page(
@@ -140,18 +136,6 @@ def largest_term(limit: MemoryLimit, *, fixed_by: str = "") -> str:
     return text
 
 
-def missing_terms(limit: MemoryLimit) -> Iterator[str]:
-    """Yield a sentence for each cost that the memory limit omits for lack of data."""
-    if limit.lacks_write_rate:
-        yield _NO_WRITE_RATE
-    if limit.unknown:
-        names = ", ".join(GoComponent(key).label for key in limit.unknown)
-        yield (
-            "The limit does not cover these components, for which no data is "
-            f"available: {names}."
-        )
-
-
 def _scale(sizes: Iterable[int]) -> Scale:
     """Return a scale without thousands separators, to match the text and settings."""
     return replace(Scale.of(sizes), separator="")
@@ -169,7 +153,7 @@ def _lowered(limit: MemoryLimit, saved_bytes: int) -> str:
     The report prints the reduced limit so that readers need not subtract. A large
     saving is rounded, and its rounding error can exceed the limit that remains.
     """
-    least = "no less than " if limit.unknown or limit.lacks_write_rate else ""
+    least = "no less than " if limit.unknown else ""
     go_limit = limit.go_limit_bytes and limit.go_limit_bytes - saved_bytes
     return least + limit_text(limit.limit_bytes - saved_bytes, go_limit)
 
@@ -207,7 +191,7 @@ def limit_verdict(
     peak = f" Usage peaks {_name(limit.largest.situation, listing_clients)}."
     if limit.terms.get(Term.OPERATION, 0) < _PEAK_SHARE * limit.largest.live_bytes:
         peak = ""
-    least = "at least " if limit.unknown or limit.lacks_write_rate else ""
+    least = "at least " if limit.unknown else ""
     subject = "In the worst case, the member" if is_worst_case else "The member"
     if observed and observed.limit_bytes < limit.limit_bytes:
         is_filling = observed.log_entry_count < limit.log_entry_count
@@ -220,27 +204,6 @@ def limit_verdict(
     return (
         f"{subject} needs a container memory limit of "
         f"{least}{limit_text(limit.limit_bytes, limit.go_limit_bytes)}.{peak}"
-    )
-
-
-def releases_sheet(limits: Sequence[MemoryLimit]) -> Sheet:
-    """Return a table of the memory that a member needs under several releases."""
-    scale = _scale(limit.limit_bytes for limit in limits).whole()
-    rows = []
-    for limit in limits:
-        live = {need.situation: need.live_bytes for need in limit.needs}
-        cells = map(scale.estimate, (live[Situation.RESTART], live[Situation.LOAD]))
-        rows.append([f"etcd {limit.profile}", *cells, scale.cell(limit.limit_bytes)])
-    return Sheet(
-        title=f"Memory needed to serve this data, {scale.unit}",
-        columns=[
-            Column(name="release", is_text=True),
-            Column(name="startup", group="live memory"),
-            Column(name="running", group="live memory"),
-            Column(name="container limit"),
-        ],
-        rows=rows,
-        note=_NO_WRITE_RATE if any(each.lacks_write_rate for each in limits) else "",
     )
 
 
@@ -313,4 +276,9 @@ def _remarks(limit: MemoryLimit) -> Iterator[str]:
             "current size, live memory will reach about "
             f"{rough_size(limit.longest_log.live_bytes)}; recalculate the limit then."
         )
-    yield from missing_terms(limit)
+    if limit.unknown:
+        names = ", ".join(GoComponent(key).label for key in limit.unknown)
+        yield (
+            "The limit does not cover these components, for which no data is "
+            f"available: {names}."
+        )

@@ -14,20 +14,21 @@ from miniet.common.units import (
     size,
 )
 from miniet.diagnosis.doctor.case import Case
-from miniet.diagnosis.doctor.limit import (
-    Unknown,
-    uncounted_entries,
-    unmeasured_contents,
-    withheld_note,
-)
 from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.what_if import Outcome, Scenario, present_scenario, what_if
+from miniet.diagnosis.doctor.withheld import (
+    WRITE_RATE,
+    unbounded_files,
+    unknown_values,
+    unknown_writes,
+    withheld_note,
+)
 from miniet.diagnosis.evidence import Evidence
 from miniet.diagnosis.evidence.series import RESIDENT
 from miniet.diagnosis.report.document import Block, Paragraph
 from miniet.diagnosis.report.html.blocks import write_blocks
 from miniet.diagnosis.report.html.chart_data import ledger_json
-from miniet.diagnosis.report.limit import limit_verdict, missing_terms
+from miniet.diagnosis.report.limit import limit_verdict
 from miniet.diagnosis.report.steps import step_blocks
 from miniet.releases import CURRENT, release_of
 
@@ -190,24 +191,28 @@ def _advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[Block]
         return
     yield Paragraph(" ".join(_limit_advice(case, scenario, outcome)))
     reasons = list(_reasons_for_lower_limit(outcome))
-    if reasons and not _why_no_limit(case, scenario):
+    if reasons and not _why_no_limit(case, scenario, outcome):
         yield Paragraph(" ".join(["The limit is below the predicted peak.", *reasons]))
     yield from step_blocks(outcome.steps)
 
 
-def _why_no_limit(case: Case, scenario: Scenario) -> Unknown | None:
+def _why_no_limit(case: Case, scenario: Scenario, outcome: Outcome) -> str:
     """Return the missing fact that makes the scenario's memory limit unknown, if any.
 
-    An unknown number of raft entries matters only if the user left the value size
-    unchanged.
+    The measured writes matter only if the user left the value size unchanged.
     """
-    is_typed = scenario.value_bytes != present_scenario(case).value_bytes
-    return unmeasured_contents(case) or (None if is_typed else uncounted_entries(case))
+    is_measured = scenario.value_bytes == present_scenario(case).value_bytes
+    return (
+        unbounded_files(case)
+        or unknown_values(case)
+        or is_measured * unknown_writes(case)
+        or outcome.limit.lacks_write_rate * f"{WRITE_RATE}; enter it above"
+    )
 
 
 def _limit_advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[str]:
     """Yield the sentences that state the scenario's limit and when it is safe."""
-    if reason := _why_no_limit(case, scenario):
+    if reason := _why_no_limit(case, scenario, outcome):
         yield withheld_note(reason)
         return
     # A restart resets the peak, but earlier samples still show it.
@@ -225,7 +230,6 @@ def _limit_advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[
         "It is a prediction, and omits the restart that applies the settings. Lower "
         "the limit only after a new diagnosis under the usual load."
     )
-    yield from missing_terms(outcome.limit)
 
 
 def _reasons_for_lower_limit(outcome: Outcome) -> Iterator[str]:

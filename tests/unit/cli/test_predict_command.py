@@ -239,8 +239,9 @@ def test_output_lists_the_components_missing_from_a_capture(tmp_path: Path) -> N
         in predict(f"--counts={file}").output
     )
     limit = " ".join(predict(f"--counts={file}", "--limit").output.split())
-    assert "a container memory limit of at least" in limit
-    assert "for which no data is available: raft log." in limit
+    assert "No memory limit is advised, because it depends on the WAL" in limit
+    document = json.loads(predict(f"--counts={file}", "--limit", "--json").output)
+    assert document["limit"] is None
 
 
 def test_limit_option_prints_a_memory_limit_instead_of_a_forecast() -> None:

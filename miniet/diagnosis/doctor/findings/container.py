@@ -23,6 +23,7 @@ from miniet.diagnosis.doctor.thresholds import (
     PINNED_BYTES_MIN,
 )
 from miniet.diagnosis.doctor.usage import is_large
+from miniet.memory.predict.calibration import SEGMENT_BYTES
 from miniet.memory.predict.limit import CACHE_BYTES, rounded_limit
 
 RAISE_LIMIT = by_hand("Raise the memory limit until the cause is fixed.")
@@ -86,10 +87,15 @@ def near_limit(case: Case) -> Finding | None:
 
 
 def startup_limit_bytes(case: Case) -> int:
-    """Return the memory limit that a stopped member needs in order to start."""
+    """Return the memory limit that a stopped member needs in order to start.
+
+    On a tmpfs, that includes its files, and two new WAL segments.
+    """
     facts = case.facts
     heap = facts.heap_factor * highest_bytes(case) + facts.batch_bytes_max
     needed = heap + facts.release.program_bytes + CACHE_BYTES
+    if case.evidence.configuration.has_memory_volume and (files := case.capture.files):
+        needed += files.disk_bytes + (files.wal_bytes or 0) + 2 * SEGMENT_BYTES
     return rounded_limit(max(needed, killed_bytes(case) / LIMIT_SHARE))
 
 

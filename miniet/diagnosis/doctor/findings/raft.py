@@ -141,11 +141,13 @@ def _filling_entry_bytes(case: Case, limit: int) -> int:
     each = facts.log_heap_bytes(facts.sustained_entry_bytes or mean_max, 1)
     outgrows = _outgrows(case, each * facts.full_log_count, limit)
     knows_load = knows_entry_bytes(case) or facts.has_unread_load
-    if not knows_load and (outgrows or facts.is_restarted):
+    if not knows_load and outgrows:
         raise NotKnownError(f"{LEARNT_ENTRIES} writes")
     if outgrows:
         _require_growth_facts(case, each * facts.full_log_count, limit)
         return each
+    if facts.is_restarted and not (facts.knows_write_size or facts.has_unread_load):
+        raise NotKnownError(f"{LEARNT_ENTRIES} writes")
     # Small entries, such as health probes, keep the mean entry size low. If they have
     # stopped, a log of only writes may exceed the limit. Only the WAL shows whether
     # they still arrive.

@@ -39,7 +39,7 @@ from miniet.diagnosis.evidence.errors import (
     UnsupportedError,
 )
 from miniet.diagnosis.evidence.formats import documents, signs
-from miniet.diagnosis.evidence.model import Evidence, Kind, Origin
+from miniet.diagnosis.evidence.model import Configuration, Evidence, Kind, Origin
 from miniet.diagnosis.evidence.options import Options
 from miniet.diagnosis.evidence.profiles.parser import parse_binary, starts_like_profile
 from miniet.diagnosis.evidence.text import encoding_of
@@ -382,6 +382,7 @@ class _Reader:
             part,
             capture=replace(part.capture, files=files),
             origins=(Origin(Kind.DATA, name),),
+            configuration=Configuration(),
             notes=(f"Unpack {name} before you pass it to etcdutl.",),
         )
 

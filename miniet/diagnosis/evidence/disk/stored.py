@@ -11,7 +11,6 @@ from pathlib import Path
 from miniet.backend import BackendDamagedError, open_tree_file
 from miniet.common.protowire import LENGTH_DELIMITED, read_varint
 from miniet.common.schema import KEY_BUCKET, LEASE_BUCKET
-from miniet.common.system import is_in_memory
 from miniet.diagnosis.evidence.endpoint.raft_log import list_snapshots
 from miniet.diagnosis.evidence.entry_sizes import (
     CHUNK_ENTRIES,
@@ -32,6 +31,7 @@ from miniet.diagnosis.evidence.model import (
     WalFacts,
     WalWrites,
 )
+from miniet.diagnosis.evidence.node.host import is_on_tmpfs
 from miniet.diagnosis.evidence.options import Options
 from miniet.errors import MinietError
 from miniet.memory import datadir
@@ -111,7 +111,7 @@ def read_data(path: Path, options: Options) -> Evidence:
         origins=(Origin(Kind.DATA, str(path), place.backend.stat().st_mtime),),
         identity=Identity.of(capture),
         configuration=Configuration(
-            has_memory_volume=bool(place.log and is_in_memory(place.log.resolve()))
+            has_memory_volume=bool(place.log and is_on_tmpfs(place.log.resolve()))
         ),
         wal=wal,
         keys=keys,
@@ -157,7 +157,7 @@ def read_wal(directory: Path, snapshots: Path, first_index: int) -> WalFacts | N
     types, keys, prefixes, batches = Totals(), Totals(), Totals(), Totals()
     sizes: list[int] = []
     is_write: list[bool] = []
-    has_compare: list[bool] = []
+    is_uncertain: list[bool] = []
     try:
         oldest = list_segments(directory)[0].first_index
         after = max(first_index - 1, oldest)
@@ -165,8 +165,10 @@ def read_wal(directory: Path, snapshots: Path, first_index: int) -> WalFacts | N
             kind, key, own = _request(head)
             at = index - after - 1  # a new leader may overwrite entries
             sizes[at:] = [size]
-            is_write[at:] = [size > PROBE_BYTES_MAX or _has_put(kind, head)]
-            has_compare[at:] = [kind == b"txn" and _find(head, (_TXN, _COMPARE))[1] > 0]
+            has_put = _has_put(kind, head)
+            has_compare = kind == b"txn" and _find(head, (_TXN, _COMPARE))[1] > 0
+            is_write[at:] = [size > PROBE_BYTES_MAX or has_put]
+            is_uncertain[at:] = [has_compare or not has_put]
             types.add(kind, size)
             if key and size - own > max(own, _ENVELOPE_BYTES):
                 batches.add(key, size)
@@ -203,7 +205,7 @@ def read_wal(directory: Path, snapshots: Path, first_index: int) -> WalFacts | N
         writes=WalWrites(
             count=len(writes),
             size_bytes=sum(sizes[n] for n in writes),
-            conditional_count=sum(compress(has_compare, is_write)),
+            conditional_count=sum(compress(is_uncertain, is_write)),
             recent_bytes=recent_means([sizes[n] for n in writes]),
             large_count=len(large),
             large_ages=tuple(large[n - 1] for n in (1, *WINDOWS) if n <= len(large)),

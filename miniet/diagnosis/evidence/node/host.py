@@ -133,20 +133,27 @@ def _lowest(*limits: int | None) -> int | None:
     return min((n for n in limits if n and n < _UNLIMITED_BYTES), default=None)
 
 
+def is_on_tmpfs(
+    path: PurePath, node: HostFiles = LOCAL, process: PurePosixPath = PROC / "self"
+) -> bool | None:
+    """Return whether a process's file is in memory; None if its mounts are unknown."""
+    kinds = {point: kind for _, point, kind, _ in _mounts(node, process)}
+    kind = next((kinds[at] for at in PurePosixPath(path).parents if at in kinds), "")
+    return kind in ("tmpfs", "ramfs") if kinds else None
+
+
 def _tmpfs_bytes(process: EtcdProcess) -> int | None:
-    node = process.node
-    kinds = {point: kind for _, point, kind, _ in _mounts(node, process.folder)}
-    if not (kinds and process.backend_path):
+    if not process.backend_path:
         return None
-    total = 0
-    for file in filter(None, (process.backend_path, process.wal_path)):
-        directory = PurePosixPath(file).parent
-        kind = next(
-            (kinds[at] for at in PurePosixPath(file).parents if at in kinds), ""
-        )
-        if kind in ("tmpfs", "ramfs"):
+    total, node = 0, process.node
+    for file in map(
+        PurePosixPath, filter(None, (process.backend_path, process.wal_path))
+    ):
+        if (is_in_memory := is_on_tmpfs(file, node, process.folder)) is None:
+            return None
+        if is_in_memory:
             try:
-                total += node.allocated_bytes(process.outside(str(directory)))
+                total += node.allocated_bytes(process.outside(str(file.parent)))
             except OSError:
                 return None
     return total

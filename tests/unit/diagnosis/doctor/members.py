@@ -6,6 +6,7 @@ from tempfile import TemporaryDirectory
 
 import miniet
 from miniet.common.units import MIB
+from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.evidence import collect
 from miniet.diagnosis.evidence.model import (
     Form,
@@ -13,7 +14,10 @@ from miniet.diagnosis.evidence.model import (
     HeapStack,
     LogDigest,
     LogEvent,
+    ProcessFacts,
     Setting,
+    WalFacts,
+    WalWrites,
 )
 from miniet.diagnosis.report import text
 from miniet.diagnosis.report.doctor_page import doctor_page
@@ -102,6 +106,33 @@ def read(content):
         path = Path(folder, "evidence.txt")
         path.write_text(content)
         return collect(str(path))
+
+
+def on_host(evidence, **process):
+    """Add what only the member's host shows: its process, and its WAL.
+
+    The data is on a disk. Unless `evidence` has a WAL, it gets one with entries of the
+    mean size since startup.
+    """
+    facts = Facts(evidence)
+    count = min(facts.applied_count, facts.counts.raft_entry_count)
+    share = count / max(1, facts.applied_count)
+    writes = round(share * facts.write_count_min)
+    each = facts.mean_write_bytes
+    size = max(writes * each, min(count * facts.mean_entry_bytes, facts.written_bytes))
+    wal = WalFacts(
+        first_index=1,
+        entry_count=count,
+        size_bytes=size,
+        entry_bytes_max=each,
+        chunk_entry_count=max(1, count),
+        chunk_bytes=[size],
+        writes=WalWrites(
+            count=writes, size_bytes=writes * each, conditional_count=0, recent_bytes=()
+        ),
+    )
+    process = ProcessFacts(pid=1, **{"tmpfs_bytes": 0} | process)
+    return replace(evidence, process=process, wal=evidence.wal or wal)
 
 
 def configured(evidence, flags):

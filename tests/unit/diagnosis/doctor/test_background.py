@@ -17,6 +17,7 @@ from tests.support.ablation.background import KINDS, NOT_DRAWN
 from tests.unit.diagnosis.doctor.members import (
     STARTED_S,
     configured,
+    on_host,
     page,
     scraped,
     with_default_flags,
@@ -74,7 +75,7 @@ def guarded(*puts):
 
 
 def full_log_bytes(evidence):
-    [limit] = miniet.diagnose(evidence).limits
+    [limit] = miniet.diagnose(on_host(evidence)).limits
     return pytest.approx(limit.terms[Term.RAFT_LOG], rel=0.15)
 
 
@@ -96,7 +97,7 @@ def test_entry_generator_covers_every_raft_request_kind():
 def test_no_memory_limit_is_advised_until_100_of_the_raft_entries_are_writes(
     writes, keys, kind, others
 ):
-    diagnosis = miniet.diagnose(member(writes, kind, others, keys=keys))
+    diagnosis = miniet.diagnose(on_host(member(writes, kind, others, keys=keys)))
     assert not diagnosis.limits
     assert "try again after 100 writes" in diagnosis.notes[0]
 
@@ -122,20 +123,23 @@ def test_estimate_from_two_scrapes_assumes_that_writes_will_fill_the_raft_log():
 
 def test_report_mentions_raft_log_flags_even_if_most_entries_are_health_probes():
     sizes = dict.fromkeys(("put_bytes", "wal", "received"), 300 * 50_000)
-    evidence = configured(scraped(puts=300, entries=9000, **sizes), KUBEADM_LOG)
+    evidence = configured(
+        on_host(scraped(puts=300, entries=9000, **sizes)), KUBEADM_LOG
+    )
     assert "depends on the raft log flags" in page(evidence)
 
 
 def test_report_warns_that_writes_would_enlarge_a_raft_log_full_of_health_probes():
-    evidence = limited(member(100, "probes", 200_000, before=0), 48)
+    evidence = limited(on_host(member(100, "probes", 200_000, before=0)), 48)
     assert "would enlarge the raft log" in page(evidence, is_brief=True)
 
 
-def test_no_memory_limit_is_advised_if_failed_txns_hide_the_number_of_writes():
-    assert full_log_bytes(member(100, "probes", 3000, keys=20)) == FULL_LOG
-    diagnosis = miniet.diagnose(member(100, "failed txns", 3000, keys=20))
-    assert not diagnosis.limits
-    assert diagnosis.notes[0].endswith("on the member's host.")
+@pytest.mark.parametrize("reads", [2, 5])
+def test_failed_txns_with_several_reads_do_not_count_as_writes_after_a_restart(reads):
+    ranges = 100 + 3000 * reads  # clients sent 100 of them as Range calls
+    series = {"etcd_mvcc_txn_total": 3010, "etcd_mvcc_range_total": ranges}
+    evidence = member(10, "failed txns", 3000, before=20_000, keys=128, **series)
+    assert Facts(evidence).write_count_min == 10
 
 
 def with_log(evidence, revisions, *, age_s=0):
@@ -155,9 +159,10 @@ def test_doctor_derives_the_number_of_writes_from_the_revision_logged_at_startup
     revisions,
 ):
     evidence = member(100, "failed txns", 3000, keys=20, **{RECEIVED: 0})
-    assert "latest startup" in miniet.diagnose(evidence).notes[0]
-    assert full_log_bytes(with_log(evidence, revisions)) == FULL_LOG
-    assert not miniet.diagnose(with_log(evidence, revisions, age_s=900)).limits
+    assert Facts(evidence).write_count_max > 100
+    logged = Facts(with_log(evidence, revisions))
+    assert logged.write_count_min == logged.write_count_max == 100
+    assert Facts(with_log(evidence, revisions, age_s=900)).write_count_max > 100
 
 
 def test_revisions_created_by_deletes_are_not_counted_as_writes():
@@ -179,8 +184,8 @@ def test_wal_or_server_log_distinguishes_read_only_txns_from_batches(tmp_path):
         RECEIVED: 0,
     }
     evidence = member(200, "failed txns", 50, **series)
-    assert not miniet.diagnose(evidence).limits
-    assert full_log_bytes(with_log(evidence, [301])) == FULL_LOG
+    assert Facts(evidence).write_count_min < 100
+    assert Facts(with_log(evidence, [301])).write_count_min == 200
     wal = wal_of(tmp_path, [guarded(PUT)] * 250)
     assert full_log_bytes(replace(evidence, wal=wal)) == FULL_LOG
 
@@ -222,7 +227,7 @@ def test_doctor_detects_a_restart_even_if_some_raft_entries_are_not_writes(evide
         ({"txn": {"compare": [COMPARE], "failure": [{"request_put": KEY}]}}, (1, 1, 0)),
         ({"txn": {"compare": [PUT], "success": [{"request_put": KEY}]}}, (1, 1, 1)),
         ({"txn": {"success": [{"request_delete_range": KEY}]}}, (0, 0, 0)),
-        ({"txn": {"success": [{"request_delete_range": KEY}] * 50}}, (1, 0, 1)),
+        ({"txn": {"success": [{"request_delete_range": KEY}] * 50}}, (1, 1, 1)),
         ({"lease_grant": {"TTL": 5}}, (0, 0, 0)),
         ({"header": {"username": "u" * 64, "ID": 1 << 63}, "alarm": {}}, (0, 0, 0)),
     ],
@@ -241,8 +246,8 @@ def test_writes_from_before_a_restart_are_found_in_the_wal(tmp_path, writes, kin
     other = {"alarm": {}} if kind == "probes" else {"txn": failed}
     wal = wal_of(tmp_path, [{"put": PUT}] * writes + [other] * 600)
     evidence = replace(member(0, kind, 600), wal=wal)
-    if writes < 100:
-        assert not miniet.diagnose(evidence).limits
+    if writes < 100 or kind == "failed txns":
+        assert not miniet.diagnose(on_host(evidence)).limits
     else:
         assert full_log_bytes(evidence) == FULL_LOG
 

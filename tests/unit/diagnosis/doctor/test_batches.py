@@ -17,7 +17,7 @@ from miniet.diagnosis.evidence.model import Kind
 from miniet.memory.files import Damage, Files
 from miniet.memory.predict.planned_member import pair_bytes
 from tests.support.ablation.rules import DEMAND, WITHHELD
-from tests.unit.diagnosis.doctor.members import page, scraped
+from tests.unit.diagnosis.doctor.members import on_host, page, scraped
 
 KEY = b"/app/key"
 SMALL, LARGE = [100] * 200_000, [MIB] * 300
@@ -36,7 +36,7 @@ def scanned(live, old=(), heap_mib=40, **options):
     row.old_revision_count, row.old_revision_bytes = len(old), sum(old)
     db = sum(pair_bytes(len(KEY) + size) for size in (*live, *old)) / MIB
     evidence = scraped(keys=len(live), puts=len(live) + len(old), live=heap_mib, db=db)
-    return replace(evidence, keys=tally.facts(**options))
+    return on_host(replace(evidence, keys=tally.facts(**options)))
 
 
 def needed_bytes(evidence):
@@ -89,26 +89,30 @@ def test_snapshot_file_overrides_a_key_scan_that_is_partial_or_lacks_value_sizes
         assert merge([first, snapshot]).keys is full.keys
 
 
-def test_report_asks_for_an_intact_snapshot_if_the_file_is_corrupt():
+def test_report_does_not_ask_for_the_data_directory_if_it_is_damaged():
     evidence = scanned(SMALL + LARGE)
     damage = Damage(path="backup.db", offset=0, message="the file is truncated")
     files = Files(path="backup.db", store="bbolt", disk_bytes=MIB, damages=(damage,))
     capture = replace(evidence.capture, files=files)
     keys = KeyTally().facts(is_complete=False)
     report = page(replace(evidence, capture=capture, keys=keys))
-    assert "pass an intact snapshot" in report
-    assert "also pass its data directory" not in report
+    assert "which the damaged files do not show" in report
+    assert "the member's data directory" not in report
 
 
-@pytest.mark.parametrize(("later", "is_covered"), [([MIB], True), (LARGE, False)])
-def test_report_asks_for_a_new_snapshot_if_many_large_values_were_written_since(
-    later, is_covered
+@pytest.mark.parametrize(
+    ("later", "is_in_use", "is_covered"),
+    [([], None, True), ([MIB], True, True), ([MIB], None, False), (LARGE, True, False)],
+)
+def test_value_sizes_come_only_from_a_current_copy_or_the_members_own_file(
+    later, is_in_use, is_covered
 ):
     old = scanned(SMALL)
-    part = Evidence.part(Kind.DATA, "backup.db")
-    snapshot = replace(part, keys=old.keys, capture=old.capture)
-    report = page(merge([replace(scanned(SMALL + later), keys=None), snapshot]))
-    assert ("a new snapshot file" not in report) == is_covered
+    files = Files(path="db", store="bbolt", disk_bytes=MIB, is_in_use=is_in_use)
+    capture = replace(old.capture, files=files)
+    data = replace(Evidence.part(Kind.DATA, "db"), keys=old.keys, capture=capture)
+    report = page(merge([replace(scanned(SMALL + later), keys=None), data]))
+    assert ("depends on the sizes of the values" not in report) == is_covered
 
 
 def test_no_memory_limit_is_advised_if_old_revisions_may_contain_large_values():

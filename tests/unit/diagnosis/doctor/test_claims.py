@@ -19,6 +19,7 @@ from miniet.diagnosis.report.doctor_page import doctor_page
 from miniet.memory.prefix_table import PrefixRow, PrefixTable
 from miniet.memory.prefixes import PrefixCounts
 from tests.unit.diagnosis.doctor.members import (
+    on_host,
     page,
     profiled,
     read,
@@ -226,7 +227,7 @@ def test_advice_contradicts_neither_itself_nor_the_evidence(
 
 
 def test_brief_report_has_every_fix_command_and_only_one_memory_limit():
-    evidence = with_default_flags(scraped(**WRITES, db=95))
+    evidence = with_default_flags(on_host(scraped(**WRITES, db=95)))
     diagnosis = miniet.diagnose(evidence)
     brief, whole = (
         text.write(doctor_page(evidence.capture, diagnosis, is_brief=is_brief))

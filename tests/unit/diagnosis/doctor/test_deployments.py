@@ -11,7 +11,14 @@ from miniet.diagnosis.doctor.setting_forms import setting_steps
 from miniet.diagnosis.evidence import collect, collect_members
 from miniet.diagnosis.evidence.deployment import of_process
 from miniet.diagnosis.evidence.model import Configuration
-from tests.unit.diagnosis.doctor.members import STARTED_S, first, page, read, scraped
+from tests.unit.diagnosis.doctor.members import (
+    STARTED_S,
+    first,
+    on_host,
+    page,
+    read,
+    scraped,
+)
 from tests.unit.diagnosis.evidence.bundles import KILL, pack
 from tests.unit.diagnosis.evidence.texts import LOG, SCRAPE, line
 
@@ -22,7 +29,7 @@ def findings(folder, command=("etcd",), **metadata):
     container = {"name": "etcd", "command": command}
     pod = {"kind": "Pod", "metadata": metadata, "spec": {"containers": [container]}}
     (folder / "pod.json").write_text(json.dumps(pod))
-    scraped("3.5.33", **LARGE_WRITES).save(folder / "member.json")
+    on_host(scraped("3.5.33", **LARGE_WRITES)).save(folder / "member.json")
     return {each.kind: each for each in miniet.diagnose(folder).findings}
 
 

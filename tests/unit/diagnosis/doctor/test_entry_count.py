@@ -12,11 +12,11 @@ from miniet.diagnosis.evidence.entry_sizes import sustained_entry_bytes
 from miniet.diagnosis.evidence.model import LogDigest, LogEvent, WalFacts
 from miniet.diagnosis.report.cluster_page import MemberReport, cluster_page
 from miniet.diagnosis.report.text import write
-from miniet.diagnosis.view.form import submit
-from tests.support.ablation.rules import DEMAND, WITHHELD
+from tests.support.ablation.rules import DEMAND
 from tests.unit.diagnosis.doctor.members import (
     STARTED_S,
     configured,
+    on_host,
     page,
     scraped,
     with_default_flags,
@@ -59,7 +59,7 @@ def test_entry_count_is_derived_from_the_commit_index_at_startup(keys, before):
     evidence = with_startups(with_txns(keys=keys, before=before), {1: before})
     facts = Facts(evidence)
     assert (facts.applied_count, facts.is_restarted) == (200, before > 0)
-    assert miniet.diagnose(evidence).limits[0].limit_bytes > 105_000 * 20_000
+    assert miniet.diagnose(on_host(evidence)).limits[0].limit_bytes > 105_000 * 20_000
 
 
 def test_raft_entries_are_counted_from_the_logged_startup_of_the_current_process():
@@ -81,18 +81,17 @@ UNCOUNTED = {
 
 
 @pytest.mark.parametrize("name", UNCOUNTED)
-def test_no_memory_limit_is_advised_if_the_raft_entry_count_is_unknown(name):
+def test_entry_count_is_unknown_without_the_commit_index_of_the_latest_startup(name):
     diagnosis = miniet.diagnose(UNCOUNTED[name])
     assert diagnosis.to_json()["memory_limits"] == []
-    assert "which may each hold many keys" in diagnosis.notes[0]
-    assert ("latest startup" in diagnosis.notes[0]) == (name != "snapshot")
+    assert not Facts(UNCOUNTED[name]).knows_applied_count
 
 
 @pytest.mark.parametrize("writes", [{"keys": 1}, {"keys": 1, "size": 100}])
 def test_memory_limit_advised_for_single_puts_is_the_same_without_the_startup_log(
     writes,
 ):
-    evidence = with_txns(**writes)
+    evidence = on_host(with_txns(**writes))
     [limit] = miniet.diagnose(evidence).limits
     assert [limit] == miniet.diagnose(with_startups(evidence, {1: 6000})).limits
 
@@ -102,12 +101,6 @@ def test_read_only_txns_are_not_counted_as_entries():
     assert Facts(with_txns(keys=1, **reads)).applied_count == 200
 
 
-def test_memory_limit_is_advised_for_small_txns_even_without_a_raft_entry_count():
-    fsyncs = {"etcd_disk_wal_fsync_duration_seconds_count": 100}  # each has an entry
-    assert miniet.diagnose(with_txns(keys=2, size=100, **fsyncs)).limits
-    assert not miniet.diagnose(with_txns(keys=2, size=10_000, **fsyncs)).limits
-
-
 @pytest.mark.parametrize("startups", [{}, {0.1: 0}])
 def test_count_of_applied_requests_excludes_entries_replayed_at_startup(startups):
     applies = {f'{APPLIES}{{op="Txn"}}': 200, f'{APPLIES}{{op="unknown"}}': 300}
@@ -115,15 +108,10 @@ def test_count_of_applied_requests_excludes_entries_replayed_at_startup(startups
     assert (facts.applied_count, facts.is_restarted) == (200, True)
 
 
-def test_settings_form_needs_an_entry_count_or_value_size_to_advise_a_memory_limit():
-    assert WITHHELD in submit(with_txns(), {"snapshot_count": "50000"})["advice"]
-    assert WITHHELD not in submit(with_txns(), {"value_bytes": "20kB"})["advice"]
-
-
 def test_predict_command_suggests_passing_etcds_startup_log_to_the_doctor():
-    evidence = configured(with_txns("3.5.33", keys=1), {})
+    evidence = configured(on_host(with_txns("3.5.33", keys=1)), {})
     note = _Captured(evidence, evidence.capture, {}, "a server", None).why_no_limit()
-    assert note.endswith("also pass etcd's startup log to `miniet doctor`.")
+    assert note.endswith("also pass `miniet doctor` etcd's startup log")
 
 
 # ---- a raft log that is still filling
@@ -147,7 +135,8 @@ def with_puts(sizes, version="3.6.14", *, has_wal=True, **values):
         chunk_bytes=[sum(newest[n : n + 100]) for n in range(0, count, 100)],
         sustained_entry_bytes=sustained_entry_bytes(newest),
     )
-    return with_default_flags(replace(evidence, wal=wal if has_wal else None))
+    evidence = with_default_flags(evidence)
+    return on_host(replace(evidence, wal=wal)) if has_wal else evidence
 
 
 @pytest.mark.parametrize(
@@ -168,10 +157,9 @@ def test_doctor_reports_a_raft_log_that_will_outgrow_the_container_memory_limit(
     assert (finding.kind, finding.at_stake_bytes) == ("raft-log", None)
     assert finding.title.startswith(FILLING)
     assert finding.flags
-    assert "load so far and the fixes" in page(limited(evidence, 256), is_brief=True)
-    assert "assumes the new raft log flags" in page(
-        limited(evidence, 256), is_brief=True
-    )
+    report, has_limit = page(limited(evidence, 256), is_brief=True), bool(evidence.wal)
+    assert ("load so far and the fixes" in report) == has_limit
+    assert ("assumes the new raft log flags" in report) == has_limit
     assert not miniet.diagnose(evidence).findings
     assert not miniet.diagnose(limited(evidence, 16_384)).findings
 

@@ -13,6 +13,7 @@ from miniet.diagnosis.report.doctor_page import one_limit
 from tests.unit.diagnosis.doctor.members import (
     causes,
     first,
+    on_host,
     read,
     scraped,
     with_default_flags,
@@ -69,7 +70,9 @@ def test_raft_log_is_only_a_possible_cause_if_replayed_entry_sizes_are_unknown()
 
 def test_brief_report_notes_if_the_advised_limit_is_mostly_for_raft_log_growth():
     loaded = {"puts": 220, "put_bytes": 110 * MIB, "wal": 110 * MIB, "keys": 220}
-    evidence = with_default_flags(scraped("3.5.33", **loaded, live=120, db=120))
+    evidence = with_default_flags(
+        on_host(scraped("3.5.33", **loaded, live=120, db=120))
+    )
     diagnosis = replace(miniet.diagnose(evidence), limit_during_fixes=None)
     limit, text = one_limit(evidence.capture, diagnosis)
     so_far = diagnosis.observed_limit.limit_bytes
@@ -87,7 +90,7 @@ def test_sorted_range_is_reported_as_the_cause_despite_a_small_response():
 
 def test_memory_limit_after_fixing_slow_watchers_still_leaves_room_for_writes():
     backlog = {"pending": 500, "slow": 4, "puts": 20_000, "put_bytes": 200 * MIB}
-    diagnosis = miniet.diagnose(scraped(**backlog, live=60, freed=1500))
+    diagnosis = miniet.diagnose(on_host(scraped(**backlog, live=60, freed=1500)))
     assert diagnosis.limit_after_remedies.depends_on == ["slow-watchers"]
     assert diagnosis.limit_after_remedies.go_limit_bytes > 300 * MIB
 

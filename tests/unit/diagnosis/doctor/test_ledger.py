@@ -5,12 +5,11 @@ import re
 from dataclasses import replace
 
 import pytest
-from click.testing import CliRunner
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import miniet
-from miniet.cli.group import main
+from miniet.cli.predict import _Captured
 from miniet.common.units import MIB
 from miniet.diagnosis.doctor.ledger import ledger_of
 from miniet.diagnosis.doctor.parts import Part
@@ -21,6 +20,7 @@ from tests.unit.diagnosis.doctor.members import (
     METRICS,
     causes,
     first,
+    on_host,
     profiled,
     read,
     scraped,
@@ -40,7 +40,7 @@ ETCD = "go.etcd.io/etcd/server/v3/"
 def test_memory_breakdown_sums_to_rss_and_the_advised_limit_is_at_least_the_peak(
     version, values
 ):
-    evidence = scraped(version, **values)
+    evidence = on_host(scraped(version, **values))
     diagnosis = miniet.diagnose(evidence)
     ledger = diagnosis.ledger
     assert ledger.total_bytes == ledger.resident_bytes <= ledger.peak_bytes
@@ -49,7 +49,7 @@ def test_memory_breakdown_sums_to_rss_and_the_advised_limit_is_at_least_the_peak
     assert json.loads(json.dumps(diagnosis.to_json()))["ledger"]["entries"]
     if not diagnosis.limits:
         reasons = ("of which too few were measured", "the sizes of the values")
-        reasons += ("the raft log flags", "the size of the WAL")
+        reasons += ("the raft log flags", "the write rate")
         assert any(reason in diagnosis.notes[0] for reason in reasons)
         return
     assert diagnosis.limits[0].limit_bytes >= ledger.peak_bytes
@@ -165,10 +165,11 @@ def test_few_batched_events_on_a_busy_member_are_not_a_watch_backlog():
     assert causes(scraped(live=500, **busy)) == [("unexplained", "certain")]
 
 
-def test_predict_command_advises_no_memory_limit_below_the_observed_peak(tmp_path):
-    scraped(freed=900).capture.save(file := tmp_path / "capture.json")
-    page = CliRunner().invoke(main, ["predict", f"--counts={file}", "--limit"]).output
-    assert int(re.search(r"memory: (\d+)Mi", page)[1]) > 950
+def test_predict_command_advises_no_memory_limit_below_the_observed_peak():
+    evidence = on_host(scraped(freed=900))
+    subject = _Captured.of(evidence, "a server", None, {"GOGC": "50"}, None)
+    assert not subject.why_no_limit()
+    assert subject.limits(1, None)[0].limit_bytes > 950 * MIB
 
 
 @pytest.mark.parametrize(

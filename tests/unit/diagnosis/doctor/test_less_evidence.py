@@ -14,14 +14,14 @@ from miniet.diagnosis.report.text import write
 from miniet.diagnosis.view.form import submit
 from tests.support.ablation.members import Member
 from tests.support.ablation.rules import DEMAND, WITHHELD, violations
-from tests.unit.diagnosis.doctor.members import configured, page, read, scraped
+from tests.unit.diagnosis.doctor.members import configured, on_host, page, read, scraped
 from tests.unit.diagnosis.doctor.test_claims import limited
 
 STORED = sorted(Path(__file__).with_name("data").glob("*.json.xz"))
 
 
 def unscanned(db):
-    return scraped(keys=90_000, puts=90_000, live=30, db=db)
+    return on_host(scraped(keys=90_000, puts=90_000, live=30, db=db))
 
 
 @pytest.mark.extended
@@ -103,27 +103,6 @@ def test_leases_are_listed_as_not_checked_if_the_revocation_metric_is_missing():
     assert "leases" in dict(miniet.diagnose(read("".join(lines))).not_judged)
 
 
-@pytest.mark.parametrize(("catch_up", "is_withheld"), [("100", True), ("5000", False)])
-def test_no_memory_limit_is_advised_for_a_short_raft_log_if_the_wal_was_not_read(
-    catch_up, is_withheld
-):
-    written = dict.fromkeys(("put_bytes", "wal", "received"), 600 * MIB)
-    written["snapshots"] = 29
-    evidence = scraped(puts=300_000, compacted=300_000, dropped=299_000, **written)
-    capture = replace(evidence.capture, flags={"snapshot-catchup-entries": catch_up})
-    report = page(replace(evidence, capture=capture))
-    assert ("depends on the size of the WAL" in report) == is_withheld
-
-
-def test_report_warns_that_the_fixes_need_more_memory_if_the_wal_was_not_read():
-    written = dict.fromkeys(("put_bytes", "wal", "received"), 600 * MIB)
-    evidence = scraped(puts=300_000, db=800, **written)
-    capture = replace(evidence.capture, flags={"snapshot-catchup-entries": "100"})
-    report = page(replace(evidence, capture=capture))
-    assert "depends on the size of the WAL" in report
-    assert "The fixes need more memory" in report
-
-
 CATCH_UP = "snapshot-catchup-entries"
 LONG_WAL = {"snapshot-count": "10000", CATCH_UP: "500"}
 
@@ -149,50 +128,23 @@ def rewritten(version, count, each, *, before=0, **values):
 def test_no_memory_limit_is_advised_for_large_writes_if_raft_log_flags_are_unknown(
     version, count, values, flags
 ):
-    evidence = rewritten(version, count, 40_000, live=40, **values)
+    evidence = on_host(rewritten(version, count, 40_000, live=40, **values))
     assert not miniet.diagnose(evidence).limits
     assert "depends on the raft log flags" in page(evidence)
-    if count < 10_000:  # otherwise, the WAL may have the largest of the writes
-        assert miniet.diagnose(configured(evidence, flags)).limits
+    assert miniet.diagnose(configured(evidence, flags)).limits
 
 
 @pytest.mark.parametrize("version", ["3.4.23", "3.5.33", "3.6.14"])
 def test_memory_limit_is_advised_for_small_writes_even_if_flags_are_unknown(version):
-    assert miniet.diagnose(rewritten(version, 8000, 1000, live=14)).limits
+    assert miniet.diagnose(on_host(rewritten(version, 8000, 1000, live=14))).limits
 
 
 def test_brief_report_does_not_get_longer_when_no_memory_limit_can_be_advised():
-    evidence = rewritten("3.5.33", 2000, 5000, live=16)
+    evidence = on_host(rewritten("3.5.33", 2000, 5000, live=16))
     known = configured(evidence, {"snapshot-count": "100000"})
     less, full = (page(each, is_brief=True) for each in (evidence, known))
     assert (WITHHELD in less, WITHHELD in full) == (True, False)
     assert len(less) <= len(full)
-
-
-@pytest.mark.parametrize(
-    ("values", "is_withheld"),
-    [
-        ({}, False),
-        ({"before": 4000}, True),
-        ({"before": 4000, "puts": 20_000}, True),  # txns of many keys
-        ({"before": 8000, "snapshots": 1}, False),
-    ],
-)
-def test_doctor_does_not_assume_that_the_wal_was_empty_at_startup(values, is_withheld):
-    applies = {"etcd_server_apply_duration_seconds_count": 4000}
-    values = {"live": 45, "released": 300, "series": applies} | values
-    evidence = configured(rewritten("3.6.14", 4000, 75_000, **values), LONG_WAL)
-    assert ("depends on the size of the WAL" in page(evidence)) == is_withheld
-
-
-@pytest.mark.parametrize("snapshot_count", ["1000", "10000"])
-def test_no_memory_limit_is_advised_if_the_raft_log_is_only_a_suspected_cause(
-    snapshot_count,
-):
-    evidence = rewritten("3.4.23", 150, 100, before=20_300, live=90)
-    evidence = configured(evidence, {"snapshot-count": snapshot_count})
-    assert "depends on the size of the WAL" in page(evidence)
-    assert WITHHELD in submit(evidence, {"snapshot_count": "500"})["advice"]
 
 
 @pytest.mark.parametrize(
@@ -236,9 +188,6 @@ def test_doctor_does_not_assume_the_default_snapshot_count_if_snapshots_are_rare
         chunk_entry_count=40_000,
         chunk_bytes=[320_000_000],
     )
-    assert bool(miniet.diagnose(replace(evidence, wal=wal)).limits) == is_default
-
-
-def test_no_memory_limit_is_advised_while_the_replayed_wal_is_still_in_the_heap():
-    evidence = rewritten("3.6.14", 700, 200, before=8000, live=550)
-    assert "depends on the size of the WAL" in page(configured(evidence, LONG_WAL))
+    assert (
+        bool(miniet.diagnose(on_host(replace(evidence, wal=wal))).limits) == is_default
+    )

@@ -14,7 +14,12 @@ from miniet.memory.predict.limit import Term
 from miniet.pb.etcdserver_pb2 import Request
 from miniet.pb.raft_pb2 import ConfChange
 from miniet.raft import Entry, EntryType
-from tests.unit.diagnosis.doctor.members import page, scraped, with_default_flags
+from tests.unit.diagnosis.doctor.members import (
+    on_host,
+    page,
+    scraped,
+    with_default_flags,
+)
 from tests.unit.diagnosis.doctor.reports import readings_of
 from tests.unit.diagnosis.doctor.test_background import (
     FULL_LOG,
@@ -46,7 +51,7 @@ def test_memory_limit_is_advised_after_100_large_entries_even_if_they_store_no_k
         wal = wal_of(folder, [LARGE[kind]] * count + [PROBE] * 600)
         return replace(member(0, kind, count + 600, before=0), wal=wal)
 
-    assert not miniet.diagnose(after(99)).limits
+    assert not miniet.diagnose(on_host(after(99))).limits
     assert full_log_bytes(after(100)) == FULL_LOG
 
 
@@ -87,7 +92,7 @@ def test_large_failed_txns_in_metrics_yield_a_raft_log_finding_but_no_memory_lim
     diagnosis = miniet.diagnose(limited(with_default_flags(scrape), 256))
     assert [each.kind for each in diagnosis.findings] == ["raft-log"]
     assert not diagnosis.limits
-    assert diagnosis.notes[0].endswith("on the member's host.")
+    assert "on the member's host" in diagnosis.notes[0]
 
 
 @pytest.mark.parametrize(
@@ -102,7 +107,9 @@ def test_raft_log_estimate_ignores_small_entries_before_and_after_the_writes(
     load = [{"put": PUT}, *[other] * between] * 100
     wal = wal_of(tmp_path, [other] * before + load + [other] * after)
     evidence = replace(member(100, kind, 900, before=0), wal=wal)
-    log_bytes = miniet.diagnose(evidence).same_traffic_limit.terms[Term.RAFT_LOG]
+    log_bytes = miniet.diagnose(on_host(evidence)).same_traffic_limit.terms[
+        Term.RAFT_LOG
+    ]
     assert 1 < log_bytes / (FULL_LOG / (1 + between)) < 1.35
     assert full_log_bytes(evidence) == FULL_LOG
 
@@ -144,14 +151,10 @@ def test_cluster_report_shows_the_highest_memory_need_among_the_members(is_brief
 def test_raft_log_estimate_averages_write_bursts_with_the_probes_between_them(tmp_path):
     wal = wal_of(tmp_path, ([{"put": PUT}] * 120 + [PROBE] * 2400) * 3)
     evidence = replace(member(360, "probes", 7200, before=0), wal=wal)
-    log_bytes = miniet.diagnose(evidence).same_traffic_limit.terms[Term.RAFT_LOG]
+    log_bytes = miniet.diagnose(on_host(evidence)).same_traffic_limit.terms[
+        Term.RAFT_LOG
+    ]
     assert 1 < log_bytes / (FULL_LOG / 21) < 1.6
-
-
-def test_memory_limit_for_unchanged_traffic_is_advised_only_if_the_wal_was_read():
-    diagnosis = miniet.diagnose(member(100, "probes", 2000, before=0))
-    assert diagnosis.limits
-    assert diagnosis.same_traffic_limit is None
 
 
 @pytest.mark.parametrize("size", [10, 300])
@@ -163,11 +166,25 @@ def test_size_of_recent_failed_txns_does_not_change_the_estimated_write_size(
     assert full_log_bytes(evidence) == FULL_LOG
 
 
-def test_small_failed_txns_do_not_lower_the_worst_case_memory_limit(tmp_path):
-    failed = guarded(KEY | {"value": bytes(300)})
-    wal = wal_of(tmp_path, [{"put": PUT}, *[failed] * 20] * 150)
-    evidence = replace(member(0, "failed txns", 150, before=150), wal=wal)
-    assert full_log_bytes(evidence) == FULL_LOG
+@pytest.mark.parametrize(
+    "other",
+    [
+        guarded(KEY | {"value": bytes(300)}),
+        {"txn": {"success": [{"request_delete_range": KEY}] * 50}},
+    ],
+    ids=["failed txns", "txns that only delete"],
+)
+def test_small_entries_from_before_a_restart_are_not_taken_for_the_writes(
+    tmp_path, other
+):
+    wal = wal_of(tmp_path, [{"put": PUT}, *[other] * 20] * 150)
+    restarted = on_host(replace(member(0, "probes", 5, before=20_000), wal=wal))
+    diagnosis = miniet.diagnose(limited(restarted, 512))
+    assert not diagnosis.limits
+    assert "try again after 100 writes" in diagnosis.notes[0]
+    assert "the raft log" in dict(diagnosis.not_judged)
+    resumed = replace(member(100, "probes", 5, before=20_000), wal=wal)
+    assert full_log_bytes(resumed) == FULL_LOG
 
 
 def test_memory_limit_advised_during_fixes_leaves_room_for_a_v2_store_snapshot():

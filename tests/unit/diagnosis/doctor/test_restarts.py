@@ -17,6 +17,7 @@ from tests.unit.diagnosis.doctor.members import (
     causes,
     configured,
     first,
+    on_host,
     page,
     read,
     scraped,
@@ -43,7 +44,7 @@ def written(count, each, *, before=0, flags=KUBEADM_LOG, **values):
 def test_memory_limit_is_advised_only_after_100_writes_and_covers_a_full_raft_log(
     count, before
 ):
-    diagnosis = miniet.diagnose(written(count, 30_000, before=before))
+    diagnosis = miniet.diagnose(on_host(written(count, 30_000, before=before)))
     if count >= 100:
         assert diagnosis.limits[0].terms[Term.RAFT_LOG] >= 15_000 * 30_000
     else:
@@ -53,8 +54,10 @@ def test_memory_limit_is_advised_only_after_100_writes_and_covers_a_full_raft_lo
 
 
 def test_no_memory_limit_is_advised_from_few_large_writes_just_after_a_restart():
-    assert miniet.diagnose(written(40, MIB, before=600)).limits
-    assert "may not have resumed" in page(written(40, MIB, before=600, uptime_s=20))
+    assert miniet.diagnose(on_host(written(40, MIB, before=600))).limits
+    assert "may not have resumed" in page(
+        on_host(written(40, MIB, before=600, uptime_s=20))
+    )
 
 
 def test_raft_log_replayed_from_before_a_flag_change_is_reported_as_temporary():
@@ -69,8 +72,10 @@ def test_raft_log_near_the_advised_length_is_not_reported_again(each):
 
 
 def test_advice_explains_that_memory_falls_only_after_a_second_restart():
-    assert "after a second restart" in page(written(1900, 90_000), is_brief=True)
-    assert "second restart" not in page(written(1900, 1000))
+    assert "after a second restart" in page(
+        on_host(written(1900, 90_000)), is_brief=True
+    )
+    assert "second restart" not in page(on_host(written(1900, 1000)))
 
 
 @pytest.mark.parametrize("is_brief", [True, False])
@@ -87,7 +92,7 @@ def test_report_advises_another_restart_if_the_peak_came_from_the_old_wal(
     changes, is_explained, is_brief
 ):
     values = {"before": 7400, "flags": SHORT_LOG, "released": 200} | changes
-    evidence = written(2500, 1000, **values)
+    evidence = on_host(written(2500, 1000, **values))
     assert not causes(evidence)
     assert ("restart once more" in page(evidence, is_brief=is_brief)) == is_explained
 

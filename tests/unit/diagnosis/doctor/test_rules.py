@@ -24,6 +24,7 @@ from miniet.releases import release_of
 from tests.unit.diagnosis.doctor.members import (
     causes,
     first,
+    on_host,
     profiled,
     scraped,
     with_default_flags,
@@ -174,7 +175,7 @@ def test_only_unreclaimable_memory_counts_against_the_container_limit(values, is
 
 
 def test_memory_limit_advised_below_the_peak_lists_the_fix_it_depends_on():
-    diagnosis = miniet.diagnose(scraped(**LISTED))
+    diagnosis = miniet.diagnose(on_host(scraped(**LISTED)))
     reduced = diagnosis.limit_after_remedies
     assert reduced.limit_bytes < 800 * MIB < diagnosis.limits[0].go_limit_bytes
     assert reduced.depends_on == ["large-ranges"]
@@ -193,7 +194,7 @@ def test_advised_limit_assumes_that_the_raft_log_fills_with_entries_like_the_new
     )
     counts = replace(evidence.capture.counts, raft_payload_bytes=wal.size_bytes)
     capture = replace(evidence.capture, counts=counts)
-    diagnosis = miniet.diagnose(replace(evidence, capture=capture, wal=wal))
+    diagnosis = miniet.diagnose(on_host(replace(evidence, capture=capture, wal=wal)))
     assert diagnosis.limits[0].go_limit_bytes > 510 * MIB
     assert diagnosis.limit_after_remedies.limit_bytes < 256 * MIB
     assert "500 writes to /conf/7" in " ".join(diagnosis.findings[0].evidence)
@@ -222,7 +223,7 @@ def after_a_burst(**values):
     )
     counts = replace(evidence.capture.counts, raft_payload_bytes=wal.size_bytes)
     capture = replace(evidence.capture, counts=counts)
-    return miniet.diagnose(replace(evidence, capture=capture, wal=wal))
+    return miniet.diagnose(on_host(replace(evidence, capture=capture, wal=wal)))
 
 
 def raft_finding(version, chunk_mib):
@@ -298,7 +299,7 @@ def test_no_lower_memory_limit_is_advised_if_large_ranges_may_have_caused_the_pe
 
 
 def test_limit_advised_after_compaction_leaves_raft_log_room_for_hot_key_writes():
-    evidence = with_keys(scraped(db=260, puts=5000), 2, 250)
+    evidence = with_keys(on_host(scraped(db=260, puts=5000)), 2, 250)
     hot = KeySize(
         key="/hot",
         value_bytes=MIB // 4,

@@ -14,7 +14,6 @@ from miniet.diagnosis.evidence.model import (
     HeapStack,
     History,
     KeyFacts,
-    ProcessFacts,
 )
 from miniet.memory.capture import Source
 from miniet.memory.files import Files
@@ -24,6 +23,7 @@ from miniet.memory.prefixes import PrefixTally
 from tests.unit.diagnosis.doctor.members import (
     configured,
     first,
+    on_host,
     page,
     profiled,
     read,
@@ -40,7 +40,7 @@ CATCH_UP = "snapshot-catchup-entries"
 
 def test_memory_limit_advised_after_the_fixes_allows_for_sending_a_snapshot():
     diagnosis = miniet.diagnose(
-        with_default_flags(scraped(**LARGE_WRITES, peers=2, uptime_s=100))
+        with_default_flags(on_host(scraped(**LARGE_WRITES, peers=2, uptime_s=100)))
     )
     kept = diagnosis.findings[0].flags[CATCH_UP]
     assert kept >= 10 * 30  # 10 writes per second, and a restart of 30 s
@@ -69,11 +69,11 @@ def test_advised_catch_up_entries_ignore_idle_time_after_a_restart():
 
 
 def test_catch_up_entries_are_not_lowered_if_a_clusters_write_rate_is_unknown():
-    evidence = with_default_flags(scraped(**LARGE_WRITES, peers=2))
+    evidence = with_default_flags(on_host(scraped(**LARGE_WRITES, peers=2)))
     assert CATCH_UP not in first(evidence).command
     assert miniet.diagnose(evidence).limit_after_remedies is None
-    assert "limit of at least" in page(evidence)
-    assert "the write rate is unknown" in page(evidence)
+    assert not miniet.diagnose(evidence).limits
+    assert "depends on the write rate" in page(evidence)
 
 
 def test_member_is_assumed_to_have_peers_if_its_time_series_lacks_peer_metrics():
@@ -151,21 +151,23 @@ def test_defragmentation_step_has_a_precondition_about_running_backups(backups, 
 
 @pytest.mark.parametrize("field", ["tmpfs_bytes", "locked_bytes"])
 def test_advised_memory_limit_includes_unreclaimable_memory(field):
-    evidence = replace(scraped(), process=ProcessFacts(pid=1, **{field: 900 * MIB}))
-    [limit], [plain] = (miniet.diagnose(e).limits for e in (evidence, scraped()))
+    evidence = on_host(scraped(), **{field: 900 * MIB})
+    [limit], [plain] = (
+        miniet.diagnose(e).limits for e in (evidence, on_host(scraped()))
+    )
     assert limit.terms[Term.PINNED] >= 900 * MIB
     assert limit.limit_bytes >= plain.limit_bytes + 896 * MIB
     assert limit.go_limit_bytes <= plain.go_limit_bytes + 16 * MIB
 
 
 def test_mlock_flag_alone_makes_the_database_count_as_unreclaimable_memory():
-    evidence = configured(scraped(db=500), {"memory-mlock": "true"})
+    evidence = configured(on_host(scraped(db=500)), {"memory-mlock": "true"})
     assert miniet.diagnose(evidence).limits[0].terms[Term.PINNED] == 500 * MIB
 
 
 def test_diagnosis_has_memory_limits_for_the_worst_case_and_the_observed_load():
     evidence = with_default_flags(
-        scraped("3.5.33", live=100, puts=500, keys=5, put_bytes=90 * MIB)
+        on_host(scraped("3.5.33", live=100, puts=500, keys=5, put_bytes=90 * MIB))
     )
     diagnosis = miniet.diagnose(evidence)
     assert diagnosis.observed_limit.limit_bytes < 400 * MIB
@@ -195,8 +197,8 @@ def test_etcd_is_never_advised_the_byte_limit_that_only_miniet_has(version, peer
 
 
 def test_report_prints_the_memory_limit_without_a_thousands_separator():
-    text = page(scraped(db=800))
-    limit = miniet.diagnose(scraped(db=800)).limits[0].limit_bytes // MIB
+    text = page(on_host(scraped(db=800)))
+    limit = miniet.diagnose(on_host(scraped(db=800))).limits[0].limit_bytes // MIB
     assert limit > 1000
     assert f"limit of {limit} MiB" in text
     assert f"{limit:,}" not in text
@@ -204,7 +206,7 @@ def test_report_prints_the_memory_limit_without_a_thousands_separator():
 
 def test_mlock_flag_produces_no_finding_when_the_database_exceeds_rss():
     """Without fsync, bbolt locks the pages that it adds only at the next startup."""
-    evidence = configured(scraped(db=500, rss=70), {"memory-mlock": "true"})
+    evidence = configured(on_host(scraped(db=500, rss=70)), {"memory-mlock": "true"})
     diagnosis = miniet.diagnose(evidence)
     assert not diagnosis.findings
     assert diagnosis.limits[0].terms[Term.PINNED] == 500 * MIB
@@ -217,7 +219,7 @@ def test_raft_entry_size_is_not_overestimated_just_after_a_log_truncation():
     counts = replace(evidence.capture.counts, raft_entry_count=10)
     evidence = replace(evidence, capture=replace(evidence.capture, counts=counts))
     evidence = profiled(evidence, 11, "etcdserverpb.(*InternalRaftRequest).Marshal")
-    assert miniet.diagnose(evidence).limits[0].terms[Term.RAFT_LOG] < 13 * MIB
+    assert miniet.diagnose(on_host(evidence)).limits[0].terms[Term.RAFT_LOG] < 13 * MIB
 
 
 def test_no_memory_limit_is_advised_if_the_raft_entry_count_is_a_low_guess():
@@ -230,12 +232,12 @@ def test_no_memory_limit_is_advised_if_the_raft_entry_count_is_a_low_guess():
 
 
 def test_report_on_a_healthy_member_advises_headroom_for_more_data_or_clients():
-    assert "more data or clients, add room" in page(scraped())
+    assert "more data or clients, add room" in page(on_host(scraped()))
 
 
 def test_report_omits_the_startup_peak_if_it_is_only_slightly_higher():
-    assert "Usage peaks" not in page(scraped(live=500, watchers=900_000))
-    assert "Usage peaks" in page(scraped(db=800))
+    assert "Usage peaks" not in page(on_host(scraped(live=500, watchers=900_000)))
+    assert "Usage peaks" in page(on_host(scraped(db=800)))
 
 
 @pytest.mark.parametrize(
@@ -250,7 +252,7 @@ def test_raising_the_memory_limit_is_advised_first_if_the_wal_does_not_fit(
     limited = Configuration(memory_limit_bytes=limit_mib * MIB)
     evidence = Evidence(capture=stored, configuration=limited)
     finding = first(evidence)
-    assert "limit: 1392 MiB to start with this data" in page(evidence, is_brief=True)
+    assert "needs 1392 MiB to start with this data" in page(evidence, is_brief=True)
     assert ("cannot start" not in finding.title) == can_start
     if not can_start:
         assert finding.steps[0].text.endswith("at least 1392 MiB.")
@@ -350,16 +352,11 @@ def test_report_never_rounds_an_estimate_above_the_database_size():
     assert "Reclaimable: about 897.0 MiB" in history
 
 
-def test_brief_report_keeps_the_caveats_of_its_estimates():
+def test_brief_report_keeps_the_condition_of_a_saving():
     busy = page(
         with_default_flags(scraped(**LARGE_WRITES, peers=2, uptime_s=4)), is_brief=True
     )
     assert "MiB, only by changing the client." in busy
-    assert "too low if later writes are larger" in busy
-    unknown_rate = page(
-        with_default_flags(scraped(**LARGE_WRITES, peers=2)), is_brief=True
-    )
-    assert "does not cover a snapshot send" in unknown_rate
 
 
 @pytest.mark.parametrize("peers", [0, 2])
@@ -444,7 +441,7 @@ def test_doctor_reports_miniets_exact_raft_log_size_and_advises_a_byte_limit():
 
 
 def test_report_notes_that_etcd_lacks_max_raft_log_bytes():
-    evidence = scraped(live=200, series=OF_MINIET)
+    evidence = on_host(scraped(live=200, series=OF_MINIET))
     capped = replace(evidence.capture, flags={"max-raft-log-bytes": str(200 * MIB)})
     assert "etcd has no --max-raft-log-bytes" in page(replace(evidence, capture=capped))
 

@@ -1,7 +1,5 @@
 """Settings mean what they mean to etcd 3.4 to 3.7: 0, and flags beside a file."""
 
-from dataclasses import replace
-
 import pytest
 
 import miniet
@@ -10,8 +8,13 @@ from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.doctor.remedies import regular_compaction
 from miniet.diagnosis.evidence import collect
-from miniet.diagnosis.evidence.model import ProcessFacts
-from tests.unit.diagnosis.doctor.members import configured, first, read, scraped
+from tests.unit.diagnosis.doctor.members import (
+    configured,
+    first,
+    on_host,
+    read,
+    scraped,
+)
 from tests.unit.diagnosis.evidence.texts import line
 
 SCRAPE = """\
@@ -91,8 +94,8 @@ def test_quota_of_18_eb_in_endpoint_status_is_read_as_disabled():
 def test_no_memory_limit_is_advised_for_an_unbounded_wal_on_tmpfs(
     max_wals, tmpfs_mib, has_limit
 ):
-    process = ProcessFacts(pid=1, tmpfs_bytes=tmpfs_mib * MIB)
-    evidence = replace(configured(scraped(), {"max-wals": max_wals}), process=process)
+    evidence = configured(scraped(), {"max-wals": max_wals})
+    evidence = on_host(evidence, tmpfs_bytes=tmpfs_mib * MIB)
     diagnosis = miniet.diagnose(evidence)
     assert bool(diagnosis.limits) == has_limit
     assert ("max-wals is 0" in " ".join(diagnosis.notes)) != has_limit

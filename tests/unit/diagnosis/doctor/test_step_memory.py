@@ -21,6 +21,7 @@ from miniet.memory.prefix_table import PrefixRow, PrefixTable
 from miniet.memory.prefixes import PrefixCounts
 from tests.unit.diagnosis.doctor.members import (
     configured,
+    on_host,
     page,
     profiled,
     read,
@@ -38,11 +39,13 @@ DEFRAGMENTATION_MIB = 417
 
 def writes(count, each, keys=20, **values):
     sizes = dict.fromkeys(("put_bytes", "wal", "received"), count * each)
-    return scraped(keys=keys, puts=count, **sizes, **values)
+    return on_host(scraped(keys=keys, puts=count, **sizes, **values))
 
 
 def long_wal():
-    return writes(9500, 32_000, live=170, compacted=9501, dropped=9480)
+    return with_default_flags(
+        writes(9500, 32_000, live=170, compacted=9501, dropped=9480)
+    )
 
 
 def advised_mib(evidence):
@@ -78,7 +81,7 @@ def test_doctor_advises_checking_the_memory_limit_before_a_restart_if_it_is_unkn
 
 def test_advice_raises_the_memory_limit_before_a_defragmentation():
     in_use = {"etcd_mvcc_db_total_size_in_use_in_bytes": 200 * MIB}
-    evidence = limited(scraped(db=900, series=in_use), 256)
+    evidence = limited(on_host(scraped(db=900, series=in_use)), 256)
     before, _ = page(evidence, is_brief=True).split(" defrag ")
     assert int(re.search(RAISE, before)[1]) > DEFRAGMENTATION_MIB
 
@@ -104,7 +107,7 @@ def test_advised_memory_limit_allows_for_defragmenting_adjacent_large_values(
             sizes=(680, 200_700), counts=(small_count, 1200), batch_bytes=236 * MIB
         ),
     )
-    evidence = scraped(keys=1200 + small_count, puts=301_200, live=40, db=430)
+    evidence = on_host(scraped(keys=1200 + small_count, puts=301_200, live=40, db=430))
     limit = miniet.diagnose(replace(evidence, keys=keys)).observed_limit
     assert limit.limit_bytes > 2 * large.value_bytes
     needs = {need.situation: need.live_bytes for need in limit.needs}
@@ -112,14 +115,16 @@ def test_advised_memory_limit_allows_for_defragmenting_adjacent_large_values(
 
 
 def test_advice_raises_the_memory_limit_before_deleting_many_keys_in_batches():
-    evidence = scraped(keys=1_000_000, puts=1_000_000, live=230, db=200)
+    evidence = on_host(scraped(keys=1_000_000, puts=1_000_000, live=230, db=200))
     before, _ = page(limited(evidence, 640)).split("at most 1,000 in each request")
     assert re.search(RAISE, before)
 
 
 def test_advice_raises_the_memory_limit_before_deleting_v2_keys():
     frame = "go.etcd.io/etcd/server/v3/etcdserver/api/v2store.newKV"
-    evidence = profiled(scraped("3.5.33", live=200, v2_writes=5000), 190, frame)
+    evidence = profiled(
+        on_host(scraped("3.5.33", live=200, v2_writes=5000)), 190, frame
+    )
     before, _ = page(limited(evidence, 416)).split("delete the v2 keys")
     assert int(re.search(RAISE, before)[1]) > 4 * 190
 
@@ -230,15 +235,13 @@ DEPLOYMENTS = {
 
 @pytest.mark.parametrize("form", DEPLOYMENTS)
 @pytest.mark.parametrize(
-    ("path", "is_withheld"), [("/var/etcd/", True), ("/wal", True), ("/var/e", False)]
+    ("path", "is_in_memory"), [("/var/etcd/", True), ("/wal", True), ("/var/e", False)]
 )
-def test_no_memory_limit_is_advised_for_data_on_a_memory_backed_volume(
-    form, path, is_withheld
+def test_advice_takes_a_backup_before_restarting_on_a_memory_backed_volume(
+    form, path, is_in_memory
 ):
     file = DEPLOYMENTS[form]
     text = (file if isinstance(file, str) else json.dumps(file)).replace("PATH", path)
     report = page(replace(long_wal(), configuration=read(text).configuration))
-    assert ("on a volume in memory" in report) == is_withheld
     before_restart = report.partition("--snapshot-count=")[0]
-    assert ("a new container or pod loses" in before_restart) == is_withheld
-    assert ("GOMEMLIMIT=" in report) != is_withheld
+    assert ("a new container or pod loses" in before_restart) == is_in_memory

@@ -15,7 +15,7 @@ from miniet.diagnosis.report.cluster_page import MemberReport, cluster_page
 from miniet.diagnosis.report.html.diagnosis import diagnosis_page
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
-from tests.unit.diagnosis.doctor.members import scraped
+from tests.unit.diagnosis.doctor.members import on_host, scraped
 
 
 def member(name, log_mib, snapshot_count="100"):
@@ -67,7 +67,7 @@ def test_long_names_fit_the_page():
 
 
 def diagnosed(name, live_mib, *, cluster_id=None, is_leader=False):
-    evidence = scraped(live=live_mib)
+    evidence = on_host(scraped(live=live_mib))
     [sample] = evidence.metrics
     values = {**sample.series, "etcd_server_is_leader": is_leader}
     evidence = replace(

@@ -8,7 +8,7 @@ import pytest
 from miniet.common.units import MIB
 from miniet.diagnosis.evidence.model import Configuration, Context, Form, Setting
 from miniet.diagnosis.view.form import submit
-from tests.unit.diagnosis.doctor.members import scraped
+from tests.unit.diagnosis.doctor.members import on_host, scraped
 
 
 def predicted_mib(evidence, part, **fields):
@@ -16,7 +16,7 @@ def predicted_mib(evidence, part, **fields):
 
 
 def advice(evidence, **fields):
-    return submit(evidence, fields)["advice"]
+    return submit(on_host(evidence), fields)["advice"]
 
 
 @pytest.mark.parametrize(
@@ -134,7 +134,7 @@ def test_advice_also_states_the_memory_limit_needed_without_gomemlimit(gogc):
     member = scraped()
     values = {**member.metrics[0].series, "go_gc_gogc_percent": gogc}
     member = replace(member, metrics=[replace(member.metrics[0], series=values)])
-    result = submit(member, {"list_count": "70"})
+    result = submit(on_host(member), {"list_count": "70"})
     [mib] = re.findall(r"without it, set (\d+) MiB", result["advice"])
     assert int(mib) * MIB >= result["predicted"]["total"]
     assert "backend" not in result["advice"]

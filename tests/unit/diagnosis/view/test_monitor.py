@@ -9,7 +9,7 @@ from miniet.diagnosis.doctor.what_if import present_scenario
 from miniet.diagnosis.evidence.model import WalFacts
 from miniet.diagnosis.view import history
 from miniet.memory.health import Alarm, Health
-from tests.unit.diagnosis.doctor.members import scraped, with_default_flags
+from tests.unit.diagnosis.doctor.members import on_host, scraped, with_default_flags
 from tests.unit.diagnosis.view.watched import KEYS, Watched
 
 
@@ -104,6 +104,7 @@ def test_advised_memory_limit_of_an_idle_member_is_unchanged_by_a_refresh():
         chunk_bytes=[10 * MIB] * 5 + [0] * 5,
     )
     member = with_default_flags(scraped(live=60, put_bytes=50 * MIB))
+    member = replace(on_host(member), wal=None)
     watched = Watched(a=replace(member, wal=wal))
     [before] = watched.monitor.latest.members[0].diagnosis.limits
     [after] = watched.read(a=member).members[0].diagnosis.limits

@@ -15,7 +15,7 @@ from miniet.diagnosis.evidence.model import (
 from miniet.diagnosis.report.html.diagnosis import diagnosis_page
 from miniet.diagnosis.view.monitor import Monitor
 from miniet.memory.health import Health, Member
-from tests.unit.diagnosis.doctor.members import scraped
+from tests.unit.diagnosis.doctor.members import on_host, scraped
 from tests.unit.diagnosis.report.records import prefix_table
 
 KEYS = KeyFacts(
@@ -29,7 +29,7 @@ KEYS = KeyFacts(
 
 def member(name, names, *, cluster_id=7, leads=False, unverified="", **values):
     """Return a member of the cluster `names`. Each letter is a name and a URL."""
-    evidence = scraped(**values)
+    evidence = on_host(scraped(**values))
     listed = [
         Member(
             member_id=ord(each),
