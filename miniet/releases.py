@@ -337,8 +337,6 @@ class Release:
     ignores_token_of_login: bool = False
     """Authenticate succeeds even if the call carries an invalid token."""
 
-    has_learners: bool = False
-    """A member can join as a non-voting learner; 3.3 would add it as a voter."""
     tells_space_in_use: bool = False
     """Status has `dbSizeInUse` and `raftAppliedIndex`."""
     reads_v2_facts: bool = True
@@ -591,7 +589,7 @@ _GATES = (
 )
 
 _CHANGES = (
-    _Change({4: 0}, {"has_learners": True, "tells_space_in_use": True}),
+    _Change({4: 0}, {"tells_space_in_use": True}),
     _Change({4: 0}, {"leaks_follower_leases": True}),
     _Change({4: 6}, {"leaks_follower_leases": False}),
     _Change({4: 35, 5: 17}, {"leaks_watch_goroutines": False}),

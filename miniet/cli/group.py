@@ -24,7 +24,6 @@ COMMANDS = {
     "keys": "Show disk and memory usage by key prefix.",
     "lab": "Run experiments on etcd's memory usage.",
     "check": "Run property-based tests on miniet or another etcd.",
-    "observe": "Join a cluster as a learner to count its keys and writes.",
 }
 """The short help of each command, by name.
 
@@ -36,7 +35,7 @@ _GROUPS = {
     "Main commands": ("demo", "trace", "explore", "serve", "doctor"),
     "Look inside": ("inspect", "memory", "lab"),
     "Test": ("check", "cluster"),
-    "Diagnose and plan": ("keys", "record", "view", "observe", "predict"),
+    "Diagnose and plan": ("keys", "record", "view", "predict"),
 }
 """The sections of `miniet --help`."""
 

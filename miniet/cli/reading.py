@@ -83,14 +83,9 @@ def credentials_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 class Forecast:
-    """Predicts a Go etcd's memory from successive captures of one member.
+    """Predicts a Go etcd's memory from successive captures of one member."""
 
-    Args:
-        peer_count: the number of other members; None to take it from the captures.
-    """
-
-    def __init__(self, *, peer_count: int | None = None) -> None:
-        self._peer_count = peer_count
+    def __init__(self) -> None:
         self._model: GoModel | None = None
         self._before: Capture | None = None
 
@@ -98,7 +93,7 @@ class Forecast:
         """Predict the memory at this capture, taking earlier ones into account."""
         before, self._before = self._before, capture
         if self._model is None or before is None or _is_another(capture, before):
-            self._model = model_of(capture, peer_count=self._peer_count)
+            self._model = model_of(capture)
             before = None
         idle_s = 0.0
         if before and before.counts.raft_last_index == capture.counts.raft_last_index:

@@ -83,11 +83,6 @@ def lock_file(fd: int) -> None:
     fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
-def wait_for_lock(fd: int) -> None:
-    """Take an exclusive `flock`, waiting for its holder."""
-    fcntl.flock(fd, fcntl.LOCK_EX)
-
-
 def unlock_file(fd: int) -> None:
     """Release a `flock`, even if a forked child shares the descriptor."""
     fcntl.flock(fd, fcntl.LOCK_UN)

@@ -68,7 +68,6 @@ ALIASES: dict[str, str] = {
     "miniet.demo": "miniet.tools.demo",
     "miniet.explore": "miniet.tools.explore",
     "miniet.lab": "miniet.tools.lab",
-    "miniet.observer": "miniet.tools.observer",
 }
 """Each old path, and its new one. A package's row covers all of its modules."""
 

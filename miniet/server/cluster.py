@@ -24,7 +24,6 @@ from miniet.server.member.cluster_member import ClusterMember
 from miniet.server.member.data_checks import DataChecks
 from miniet.server.member.driver import Driver
 from miniet.server.member.leader_calls import LeaderCalls
-from miniet.server.member.observer_member import OBSERVER_PATHS, ObserverMember
 from miniet.server.peers.joining import (
     ExistingCluster,
     MemberVersions,
@@ -34,7 +33,6 @@ from miniet.server.peers.joining import (
 from miniet.server.peers.network import PeerNetwork
 from miniet.server.peers.tls import peer_tls_of
 from miniet.server.settings.config import Config
-from miniet.server.settings.observer_config import ObserverConfig
 from miniet.server.transport.listening import listen
 
 logger = get_logger(__name__)
@@ -69,8 +67,7 @@ class ClusterPort:
     ) -> None:
         self._config = config
         is_durable = member.temporary_directory is None
-        is_observer = isinstance(config, ObserverConfig)
-        self._member = (ObserverMember if is_observer else ClusterMember)(
+        self._member = ClusterMember(
             driver, member.backend, leader_calls, is_durable=is_durable
         )
         own = member.engine.config
@@ -83,7 +80,6 @@ class ClusterPort:
             self._member,
             member.backend.path.parent,
             peer_tls_of(config, certificates),
-            paths=OBSERVER_PATHS if is_observer else ("/",),
         )
         member.network = self._network
         self._checks = DataChecks(driver, self._network, self._member.others)

@@ -4,7 +4,6 @@
     demo        `miniet demo`: grows and frees each structure
     explore     `miniet explore`: a browser page that draws a live server, with lessons
     lab         `miniet lab`: ready-made scenarios, measured and predicted
-    observer    `miniet observe`: joins a real cluster as a learner
 
 No tool imports another. Their commands and flags are in `miniet.cli`.
 """

@@ -5,7 +5,6 @@ import gc
 import tracemalloc
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
-from dataclasses import replace
 from inspect import isawaitable
 from itertools import count
 from typing import TYPE_CHECKING, Any
@@ -65,16 +64,13 @@ class HostedServer(AsyncServer):
         if starting.cancelled():
             raise StartError("the server was stopped during startup")
         starting.result()
-        listeners = Listeners(metrics_urls=self.metrics_urls)
-        # A member run by `miniet observe` has no client URLs.
-        if urls := self.client_urls:
-            listeners = replace(
-                listeners,
-                client_urls=urls,
-                host=self.host,
-                port=self.port,
-                endpoint=self.endpoint,
-            )
+        listeners = Listeners(
+            client_urls=self.client_urls,
+            metrics_urls=self.metrics_urls,
+            host=self.host,
+            port=self.port,
+            endpoint=self.endpoint,
+        )
         return listeners, self._users.default
 
     async def shut_down(self) -> None:

@@ -11,11 +11,11 @@ from typing import Any
 class Listeners:
     """Where a running server listens; see `Server` for the fields."""
 
-    client_urls: tuple[str, ...] = ()
-    metrics_urls: tuple[str, ...] = ()
-    host: str = ""
-    port: int = 0
-    endpoint: str = ""
+    client_urls: tuple[str, ...]
+    metrics_urls: tuple[str, ...]
+    host: str
+    port: int
+    endpoint: str
 
 
 class Link(ABC):

@@ -12,7 +12,6 @@ Only for a cluster of several members:
 
     ports           interfaces between the member and its peer port
     cluster_member  messages, snapshots and the member list, between driver and network
-    observer_member a cluster member that cannot propose or campaign: `miniet observe`
     received        databases from a leader, until they are installed or not needed
     peer_answers    responses to the peers' HTTP requests
     leader_calls    requests that are forwarded to the leader

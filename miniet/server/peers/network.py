@@ -46,7 +46,6 @@ class PeerNetwork:
         identity: this member's identity.
         snap_dir: directory for received databases.
         tls: certificates for https URLs; None: there are none.
-        paths: the peer port serves only paths with one of these prefixes.
     """
 
     def __init__(
@@ -55,10 +54,7 @@ class PeerNetwork:
         member: Member,
         snap_dir: Path,
         tls: PeerTls | None = None,
-        *,
-        paths: tuple[str, ...] = ("/",),
     ) -> None:
-        self._paths = paths
         self._context = Context(
             identity=identity,
             member=member,
@@ -82,11 +78,7 @@ class PeerNetwork:
     def start(self) -> None:
         """Begin to serve and to dial the other members, on the running event loop."""
         self._is_running = True
-        routes = {
-            path: route
-            for path, route in self._pages.routes().items()
-            if path.startswith(self._paths)
-        }
+        routes = self._pages.routes()
         self._port.start(lambda clients: HttpProtocol(clients, routes))
         for peer in self._peers.values():
             peer.start()

@@ -9,7 +9,6 @@
     command_line     arguments and environment -> `Config`, using Go's flag syntax
     config_file      YAML file -> flags
     config           `Config`: validation and derived values
-    observer_config  the settings of `miniet observe`
     identity         member and cluster IDs
 
 To add a flag, add a field in `flags`. Imports no other part of the server but `errors`.

@@ -50,7 +50,6 @@ def cluster(request, tmp_path):
         member.client_url = member.client_url.replace("http:", "https:")
         member.peer_url = member.peer_url.replace("http:", "https:")
     initial = ",".join(f"{each.data_dir.name}={each.peer_url}" for each in members)
-    experimental = "experimental-" * (request.param < "3.6")
     with ExitStack() as stack:
         for member in members:
             member.flags = [
@@ -62,8 +61,6 @@ def cluster(request, tmp_path):
                 "--peer-client-cert-auth",
                 "--enable-pprof",
                 "--unsafe-no-fsync",  # a slow disk must not cause an election
-                f"--{experimental}corrupt-check-time=1s",  # also asks the observer
-                "--strict-reconfig-check=false",  # else a learner has to wait for 5 s
             ]
             member.spawn()
             stack.callback(member.kill)
@@ -148,7 +145,6 @@ def test_diagnostic_commands_change_nothing(cluster, tmp_path, monkeypatch):
         ["memory", "diff", saved, saved],
         ["predict", "--server", url, "--limit"],
         ["predict", "--data", directory],
-        ["observe", url, "--yes", "--for=1", *tls_flags(files, "peer-")],
     ]
     existing = set(main.list_commands(click.Context(main)))
     assert {name for name, *_ in commands} == existing - NOT_DIAGNOSTIC

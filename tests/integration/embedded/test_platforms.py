@@ -110,7 +110,6 @@ for words in (["predict", "--puts=10"], ["doctor", endpoint], ["doctor", metrics
 for words in (
     ["serve", f"--listen-client-urls={url}", f"--advertise-client-urls={url}"],
     ["doctor", snapshot],
-    ["observe", endpoint],
 ):
     assert "WSL" in run(*words), run(*words)
 for kind in (miniet.Server, miniet.Cluster):

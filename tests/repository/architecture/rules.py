@@ -67,9 +67,6 @@ MAY_IMPORT: dict[str, set[str]] = {
     "tools.lab": MODEL
     | {"client", "diagnosis.evidence", "diagnosis.report", "embedded.cluster"}
     | {"memory.inspection", "server.errors"},
-    # The observer acts as a client to join the cluster, and then runs a server.
-    "tools.observer": {"client", "diagnosis.evidence", "embedded", "memory", "pb"}
-    | {"embedded.cluster.ports", "server"},
     # Users copy the demo, so it imports the public names from `miniet` itself.
     "tools.demo": {"__init__", "client", "diagnosis.report", "embedded", "memory"}
     | {"memory.inspection", "pb", "trace"},

@@ -106,12 +106,6 @@ def test_toy_program_runs_by_its_old_path():
     assert old == new
 
 
-def test_moved_observer_module_keeps_its_old_logger_name():
-    from miniet.tools.observer.observer import logger
-
-    assert logger.name == "miniet.observer.observer"
-
-
 def test_only_compatibility_code_uses_an_old_path():
     names = "|".join({old.split(".")[1] for old in ALIASES})
     old_path = re.compile(
