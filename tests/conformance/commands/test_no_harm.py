@@ -67,7 +67,7 @@ def cluster(request, tmp_path):
         urls = [member.client_url for member in members]
         wait_until(lambda: all(is_serving(url, access) for url in urls), "etcd serves")
         clients = [stack.enter_context(EtcdClient(u, credentials=access)) for u in urls]
-        yield members, clients, files
+        yield members, clients
 
 
 def load(client):
@@ -121,7 +121,7 @@ def browse(words):
 
 
 def test_diagnostic_commands_change_nothing(cluster, tmp_path, monkeypatch):
-    members, clients, files = cluster
+    members, clients = cluster
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     for name in ("cacert", "cert", "key"):
         path = getattr(clients[0].credentials, name)

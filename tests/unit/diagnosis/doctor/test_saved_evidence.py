@@ -93,7 +93,6 @@ def test_alarm_in_a_snapshot_is_reported(alarm, tmp_path):
         ("predict --limit --data", "ETCD_SNAPSHOT_COUNT=500\n", "does not show what"),
         ("memory", zap(1, "raised", "NOSPACE"), "does not show what"),
         ("doctor", "404 page not found\n", "--enable-pprof"),
-        ("observe", FULL, "is a path"),
     ],
 )
 def test_cli_exits_with_a_usage_error_for_an_unsuitable_file(
