@@ -396,12 +396,23 @@ def open_tree_file(
     """
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        # Both formats have their magic number after the header of the first page.
-        is_lmdb = os.pread(fd, 4, PAGE.size) == MAGIC.to_bytes(4, "little")
-        return TreeFile(fd, path, LmdbFormat() if is_lmdb else BoltFormat(), on_read)
+        return TreeFile(
+            fd, path, LmdbFormat() if _is_lmdb(fd) else BoltFormat(), on_read
+        )
     except BaseException:
         os.close(fd)
         raise
+
+
+def is_lmdb_file(path: Path) -> bool:
+    """Return whether a file begins as an LMDB file; it may be incomplete."""
+    with open(path, "rb") as file:
+        return _is_lmdb(file.fileno())
+
+
+def _is_lmdb(fd: int) -> bool:
+    # Both formats have their magic number after the header of the first page.
+    return os.pread(fd, 4, PAGE.size) == MAGIC.to_bytes(4, "little")
 
 
 def _descending(pairs: list[Pair], before: bytes | None) -> list[Pair]:

@@ -3,7 +3,7 @@
 import os
 import shutil
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -17,17 +17,9 @@ from miniet.releases import release_of
 from miniet.server.errors import ConfigError
 from miniet.server.member.bootstrap import has_log, wal_directory_of
 from miniet.server.member.received import finish_install
-from miniet.server.member.takeover import members_of_log, take_over
+from miniet.server.member.takeover import load_log, members_of_log, take_over
 from miniet.server.settings.config import Config
 from miniet.server.settings.keywords import data_dir_of
-from miniet.wal import (
-    SnapshotDamagedError,
-    WalSnapshot,
-    read_log,
-    read_snapshot,
-    snapshot_name,
-    valid_snapshots,
-)
 
 _RESTORE = (
     "`etcdutl snapshot restore FILE --data-dir=NEW`, then trace with --data-dir=NEW"
@@ -63,13 +55,13 @@ def isolated(
     if (members := _miniet_members(database)) is not None:
         _check_release(config, database)
         if has_program:
-            _check_alone(config, _read_log(wal, database.parent), members)
+            _check_alone(config, load_log(wal, database.parent), members)
         yield config
         return
     place = Place(database, wal)
     if place.is_in_use():
         raise ConfigError(f"an etcd is using {root}; stop it, or {_USE_SNAPSHOT}")
-    log = _read_log(wal, place.snapshots)
+    log = load_log(wal, place.snapshots)
     _check_alone(config, log, set())
     _check_release(config, database)
     with TemporaryDirectory() as copy:
@@ -80,9 +72,9 @@ def isolated(
         _copy_files(wal, Path(copy, "member/wal"))
         _copy_files(place.snapshots, snap := Path(copy, "member/snap"))
         finish_install(snap / "db", log.snapshot().index)
-        take_over(snap / "db", log, config, is_copy=True)
+        take_over(snap / "db", log, config)
         del log
-        yield replace(config, data_dir=copy, wal_dir="")
+        yield replace(config, data_dir=copy, wal_dir="", convert_etcd_data=True)
 
 
 def _check_outside_member(path: Path) -> None:
@@ -129,21 +121,6 @@ def _miniet_members(database: Path) -> set[int] | None:
             return {int(key, 16) for key, _ in file.pairs(MEMBERS_BUCKET)}
     except (FileNotFoundError, BackendDamagedError):
         return None
-
-
-def _read_log(wal: Path, snapshots: Path) -> MemoryStorage:
-    """Load the raft log as at startup, but without repairing or locking files."""
-    log, start = MemoryStorage(), WalSnapshot()
-    for each in reversed(valid_snapshots(wal)):
-        path = snapshots / snapshot_name(each.term, each.index)
-        with suppress(FileNotFoundError, SnapshotDamagedError):
-            log.apply_snapshot(read_snapshot(path))
-            start = each
-            break
-    contents = read_log(wal, start)
-    log.set_hard_state(contents.hard_state)
-    log.append(contents.entries)
-    return log
 
 
 def _check_alone(config: Config, log: MemoryStorage, stored: set[int]) -> None:

@@ -60,7 +60,8 @@ class Server(Controls):
     a running server keeps running.
 
     Args:
-        data_dir: where to keep the data. By default it is discarded on `stop`.
+        data_dir: where to keep the data. By default it is discarded on `stop`. A real
+            etcd's directory is refused, unless you pass `convert_etcd_data=True`.
         emulate: the etcd release to behave as, such as `"3.5"`.
         config: a `Config` to start from.
         clock: with `"frozen"`, the server's time moves only when you call `advance`.

@@ -16,9 +16,15 @@ from miniet.common.directories import TemporaryDirectory
 from miniet.common.system import unsupported
 from miniet.compat.deprecated import keep_old_names
 from miniet.server.errors import NotRunningError, StartError
-from miniet.server.member.bootstrap import BuiltMember, build_member, has_log
+from miniet.server.member.bootstrap import (
+    BuiltMember,
+    build_member,
+    has_log,
+    wal_directory_of,
+)
 from miniet.server.member.driver import Driver
 from miniet.server.member.leader_calls import LeaderCalls
+from miniet.server.member.takeover import check_directory
 from miniet.server.member.tracing import TracingSwitch, read_memory
 from miniet.server.rpc.admission import admit
 from miniet.server.rpc.calls import MethodCalls, calls_by_path
@@ -147,7 +153,8 @@ class MemberServer:
                 them over.
         Raises:
             ConfigError: the settings for the initial cluster are inconsistent.
-            DataError: the data is damaged; the error names the file and what to do.
+            DataError: the data is damaged, or is a real etcd's; the error names the
+                file and what to do.
             StartError: an address or file cannot be used, the server is already
                 running, or `memory_trace` is set while miniet runs compiled.
         """
@@ -283,6 +290,11 @@ class MemberServer:
         self._memory: MemoryReader | None = None
         self._web: Web | None = None
         config = self.config
+        if self.data_dir is not None:
+            root = Path(self.data_dir)
+            check_directory(
+                config, root / "member/snap/db", wal_directory_of(config, root)
+            )
         is_new = not (self._restarting or has_log(config, self.data_dir))
         if is_new:
             config.check_initial_cluster()

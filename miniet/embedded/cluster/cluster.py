@@ -14,7 +14,12 @@ from miniet.clock import monotonic, to_seconds
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.system import unsupported
 from miniet.embedded.cluster.layout import Address as Address
-from miniet.embedded.cluster.layout import checked_flags, read_addresses
+from miniet.embedded.cluster.layout import (
+    checked_flags,
+    has_foreign_data,
+    read_addresses,
+    save_addresses,
+)
 from miniet.embedded.cluster.member import MINIET as MINIET
 from miniet.embedded.cluster.member import Member, is_miniet
 from miniet.embedded.cluster.ports import free_ports, release_ports
@@ -117,7 +122,7 @@ class Cluster:
         # The sides of the current partition. Only members on the same side can reach
         # each other.
         self._sides: Sequence[frozenset[Member]] = ()
-        self._is_started = False
+        self._is_started = self._owns_data = False
         self._to_stop = ExitStack()
 
     @property
@@ -174,6 +179,9 @@ class Cluster:
         try:
             self._prepare()
             self._start_members()
+            if self.data_dir is not None and is_miniet(self._command):
+                # No member has a real etcd's data now.
+                save_addresses(Path(self.data_dir), self._addresses)
             self._add_users()
             self._is_started = True
         except BaseException:  # KeyboardInterrupt, too, must end the processes
@@ -377,6 +385,9 @@ class Cluster:
         addresses = self._addresses = read_addresses(
             directory, self._size, self._addresses
         )
+        self._owns_data = not has_foreign_data(directory, addresses)
+        if self._owns_data:
+            save_addresses(directory, addresses)
         group = ProcessGroup()
         self._to_stop.callback(group.close)
         # Maps each member's advertised peer port to the port on which it really
@@ -448,6 +459,8 @@ class Cluster:
         ]
         if self.data_dir is None:
             flags.append("--unsafe-no-fsync")
+        elif self._owns_data and is_miniet(self._command):
+            flags.append("--convert-etcd-data")  # an earlier cluster may have run etcd
         return Member(
             address.name,
             [*self._command, *flags, *self.flags],

@@ -43,7 +43,7 @@ class Address:
 def read_addresses(
     directory: Path, size: int, wanted: Sequence[Address]
 ) -> Sequence[Address]:
-    """Return the members' names and ports, and save them if the directory is new."""
+    """Return the saved names and ports; if there are none, `wanted` or free ones."""
     file = directory / _PORTS_FILE
     if file.exists():
         found = [Address(**each) for each in json.loads(file.read_text())]
@@ -53,9 +53,20 @@ def read_addresses(
                 f"not of {size}; change the size or the directory"
             )
         return found
-    addresses = wanted or _free_addresses(size)
-    file.write_text(json.dumps([asdict(each) for each in addresses], indent=1))
-    return addresses
+    return wanted or _free_addresses(size)
+
+
+def save_addresses(directory: Path, addresses: Sequence[Address]) -> None:
+    """Save the names and ports, which marks the members' data as the cluster's own."""
+    if not (file := directory / _PORTS_FILE).exists():
+        file.write_text(json.dumps([asdict(each) for each in addresses], indent=1))
+
+
+def has_foreign_data(directory: Path, addresses: Sequence[Address]) -> bool:
+    """Return whether a member has data that no `Cluster` created."""
+    return not (directory / _PORTS_FILE).exists() and any(
+        (directory / each.name / "member").exists() for each in addresses
+    )
 
 
 def checked_flags(flags: Sequence[str], settings: Mapping[str, Any]) -> tuple[str, ...]:

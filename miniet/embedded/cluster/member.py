@@ -9,8 +9,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from miniet.clock import monotonic
-from miniet.common.terminal import get_logger
-from miniet.compat.deprecated import released_path
 from miniet.embedded.cluster.api_link import ApiLink
 from miniet.embedded.cluster.status import MemberStatus, read_release
 from miniet.embedded.controls import Controls
@@ -254,7 +252,6 @@ class Member(Controls):
             # find.
             raise StartError(f"{self.name} is not serving: {self._log_lines()[-1]}")
         self._clients.disconnect()
-        self._repeat_conversion_warning()
 
     def _unblock_startup(self) -> None:
         """Work around a stuck etcd startup by committing a raft entry through a peer.
@@ -285,18 +282,6 @@ class Member(Controls):
                 if status and status.applied_index > APPLY_LAG_MAX:
                     peer._link().call("commit_entry", _PROBE_S)
                     return
-
-    def _repeat_conversion_warning(self) -> None:
-        """Repeat the member's warning that it converted etcd's bbolt database file.
-
-        The user would otherwise find the warning only in the member's log.
-        """
-        if any(self.data_dir.glob("member/snap/db.bbolt*")):
-            for line in self.log_path.read_text(errors="replace").splitlines():
-                if "db.bbolt" in line:
-                    get_logger(released_path(__name__)).warning(
-                        "%s: %s", self.name, line
-                    )
 
     def stop(self) -> None:
         """Shut the member down gracefully (SIGTERM), if it is running."""

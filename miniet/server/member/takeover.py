@@ -1,16 +1,16 @@
 """Takes over the data directory of a real etcd.
 
 The log and the raft snapshots have etcd's format already; only the backend must be
-converted. The release and the membership are checked first, so a directory that miniet
-rejects is left unchanged.
+converted. etcd cannot open the result, so `check_directory` first requires the user's
+consent.
 """
 
 import os
 from collections.abc import Callable, Mapping
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
-from miniet.backend import import_bolt_file, is_bolt_file, open_tree_file
+from miniet.backend import import_bolt_file, is_bolt_file, is_lmdb_file, open_tree_file
 from miniet.common.schema import (
     CLUSTER_BUCKET,
     CLUSTER_VERSION_KEY,
@@ -31,8 +31,92 @@ from miniet.raft import (
 )
 from miniet.server.member.lost_updates import with_lost_updates
 from miniet.server.settings.config import Config
+from miniet.wal import (
+    SnapshotDamagedError,
+    WalMissingError,
+    WalSnapshot,
+    read_log,
+    read_snapshot,
+    snapshot_name,
+    valid_snapshots,
+)
 
 logger = get_logger(__name__)
+
+_CONVERT = "--convert-etcd-data (convert_etcd_data=True)"
+
+
+def check_directory(config: Config, database: Path, wal: Path) -> None:
+    """Refuse the data of a real etcd, unless it may be converted. This only reads.
+
+    Raises:
+        DataError: the data is or may be an etcd's, or is damaged.
+    """
+    if config.convert_etcd_data:
+        return
+    if is_bolt_file(database):
+        if not (_is_being_converted(database) or _is_restored(database.parent, wal)):
+            raise DataError(
+                "this is a real etcd's data",
+                path=os.fspath(database.parents[2]),
+                remedy="read it with `miniet inspect`, start from a snapshot, or pass "
+                f"{_CONVERT} to convert it, after which etcd cannot open it",
+            )
+    elif database.exists() and database.stat().st_size:
+        if not is_lmdb_file(database):
+            # The file may be an etcd's, so report its damage before the WAL is opened.
+            open_tree_file(database).close()
+    else:
+        # Both programs write the same WAL. miniet creates its database before it
+        # writes an entry.
+        with suppress(WalMissingError):
+            if load_log(wal, database.parent).last_index():
+                raise DataError(
+                    "the database file is missing, and the WAL may be a real etcd's",
+                    path=os.fspath(database),
+                    remedy="restore the file, read the rest with `miniet inspect`, "
+                    f"start from a snapshot, or pass {_CONVERT} to rebuild the file "
+                    "for miniet",
+                )
+
+
+def _is_being_converted(database: Path) -> bool:
+    """Return whether a killed miniet left a part of the LMDB file.
+
+    No etcd has run since then, because etcd deletes such files at startup.
+    """
+    copies = database.parent.glob(f"{database.name}.tmp.*")
+    return any(map(is_lmdb_file, copies))
+
+
+def _is_restored(snapshots: Path, wal: Path) -> bool:
+    """Return whether the log is as `etcdutl snapshot restore` wrote it.
+
+    That log ends with a raft snapshot in term 1. The first election raises the term.
+    """
+    try:
+        if [each.term for each in valid_snapshots(wal) if each.index] != [1]:
+            return False
+    except WalMissingError:
+        return False
+    log = load_log(wal, snapshots)
+    state, _ = log.initial_state()
+    return state.term == 1 and log.last_index() == log.snapshot().index
+
+
+def load_log(wal: Path, snapshots: Path) -> MemoryStorage:
+    """Load the raft log as at startup, but without repairing or locking files."""
+    log, start = MemoryStorage(), WalSnapshot()
+    for each in reversed(valid_snapshots(wal)):
+        path = snapshots / snapshot_name(each.term, each.index)
+        with suppress(FileNotFoundError, SnapshotDamagedError):
+            log.apply_snapshot(read_snapshot(path))
+            start = each
+            break
+    contents = read_log(wal, start)
+    log.set_hard_state(contents.hard_state)
+    log.append(contents.entries)
+    return log
 
 
 def take_over(
@@ -40,8 +124,6 @@ def take_over(
     storage: MemoryStorage,
     config: Config,
     check_peer_port: Callable[[], None] = lambda: None,
-    *,
-    is_copy: bool = False,
 ) -> None:
     """Convert the backend if it is a bbolt file; else do nothing.
 
@@ -49,7 +131,6 @@ def take_over(
         storage: the log of this directory.
         check_peer_port: raises if the peer port cannot open; called before the
             conversion if the member has peers.
-        is_copy: the directory is a temporary copy, so no warning is needed.
     Raises:
         DataError: miniet cannot start on this directory, or not as the emulated
             release.
@@ -71,9 +152,8 @@ def take_over(
     kept = import_bolt_file(
         database, {MEMBERS_BUCKET: members}, sync=not config.unsafe_no_fsync
     )
-    (logger.info if is_copy else logger.warning)(
-        "converted etcd's database to LMDB; etcd can no longer open this directory, so "
-        "restore a snapshot to return to etcd path=%s cluster-version=%s bytes=%d "
+    logger.info(
+        "converted etcd's database to LMDB path=%s cluster-version=%s bytes=%d "
         "new-bytes=%d original=%s",
         database,
         version or "unknown",

@@ -499,6 +499,12 @@ class Settings:
         "false",
         "Run without a data directory; all data is lost when the server stops.",
     )
+    convert_etcd_data: bool = _own(
+        "convert-etcd-data",
+        BOOL,
+        "false",
+        "Convert a real etcd's data directory in place; etcd then cannot open it.",
+    )
     max_raft_log_bytes: int = _own(
         "max-raft-log-bytes",
         UINT,

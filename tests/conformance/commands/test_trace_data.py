@@ -3,7 +3,6 @@
 import os
 import select
 import socket
-import subprocess
 import sys
 from contextlib import contextmanager
 
@@ -154,21 +153,3 @@ def test_trace_uses_a_miniet_data_directory_in_place_but_rejects_one_with_peers(
         assert server.client().range("/key").count == 0
         add_learner(server.client(), peer)
     assert_refused(tmp_path, peer, *DELETE)
-
-
-def test_server_warns_of_converting_etcd_data_even_if_logging_is_not_configured(
-    tmp_path,
-):
-    with etcd_with_keys(tmp_path / "data") as (etcd, _):
-        pass
-    code = "import miniet, sys\nwith miniet.Server(sys.argv[1]): pass"
-    words = [sys.executable, "-c", code, etcd.data_dir]
-    output = subprocess.check_output(words, stderr=subprocess.STDOUT, text=True)
-    assert "etcd can no longer open" in output
-
-
-def test_cluster_warns_when_it_converts_an_etcd_data_directory(tmp_path, caplog):
-    with miniet.Cluster(1, tmp_path, command=[program("etcd", "3.6")]):
-        assert "etcd can no longer open" not in caplog.text
-    with miniet.Cluster(1, tmp_path):
-        assert "etcd can no longer open" in caplog.text

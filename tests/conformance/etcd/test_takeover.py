@@ -94,7 +94,9 @@ def test_miniet_converts_and_serves_an_etcd_data_directory(
     for data_dir in (killed, etcd.data_dir, restored):
         original = (data_dir / "member/snap/db").read_bytes()
         with (
-            miniet.Server(data_dir, emulate=release) as server,
+            miniet.Server(
+                data_dir, emulate=release, convert_etcd_data=data_dir != restored
+            ) as server,
             ApiClient(server.endpoint) as calls,
         ):
             assert told(calls) == expected
@@ -119,7 +121,7 @@ def test_rejected_data_directory_is_left_unchanged(tmp_path: Path) -> None:
         pass
     before = fingerprint(etcd.data_dir / "member" / "snap")
     with pytest.raises(DataError, match=r"determined cluster version: 3\.6"):
-        miniet.Server(etcd.data_dir, emulate="3.5").start()
+        miniet.Server(etcd.data_dir, emulate="3.5", convert_etcd_data=True).start()
     assert fingerprint(etcd.data_dir / "member" / "snap") == before
 
 

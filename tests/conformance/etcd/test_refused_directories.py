@@ -1,0 +1,170 @@
+"""A real etcd's data directory is converted only if the user asks for that."""
+
+import asyncio
+import re
+import shutil
+import signal
+import subprocess
+import sys
+from contextlib import closing
+
+import pytest
+
+import miniet
+from miniet.backend import Backend
+from miniet.errors import DataError
+from tests.conformance.etcd.test_takeover import RESTORES, SOON, program, run
+from tests.support.fingerprint import fingerprint
+from tests.support.real_etcd import RealEtcd
+
+pytestmark = pytest.mark.etcd
+
+DB = "member/snap/db"
+WAYS_FORWARD = r"miniet inspect.*a snapshot.*--convert-etcd-data.*convert_etcd_data"
+PAIR = {"key": "aw==", "value": "dg=="}
+
+
+def etcd_on(data_dir, release="3.6", *flags):
+    return RealEtcd(data_dir, *SOON, *flags, binary=program("etcd", release))
+
+
+@pytest.fixture
+def etcd(request, tmp_path):
+    """A stopped etcd that has the key `k`."""
+    with etcd_on(tmp_path / "infra1", getattr(request, "param", "3.6")) as etcd:
+        etcd.post("/v3/kv/put", PAIR)
+    return etcd
+
+
+def assert_refused(root, data_dir, match=WAYS_FORWARD, **settings):
+    before = fingerprint(root)
+    with pytest.raises(DataError, match=match), miniet.Server(data_dir, **settings):
+        pass
+    assert fingerprint(root) == before
+
+
+def tear(wal):
+    """Imitate a power failure during the last write."""
+    [segment] = wal.glob("*.wal")
+    with segment.open("r+b") as file:
+        file.truncate(len(file.read(1 << 20).rstrip(b"\0")) - 1)
+
+
+@pytest.mark.parametrize("release", RESTORES)
+def test_directory_of_a_running_killed_or_stopped_etcd_is_refused(tmp_path, release):
+    etcd = etcd_on(tmp_path / "data", release, "--backend-batch-interval=1h")
+    with etcd:
+        etcd.post("/v3/kv/put", PAIR)
+        etcd.signal(signal.SIGSTOP)  # so that it writes nothing itself
+        assert_refused(etcd.data_dir, etcd.data_dir)
+        etcd.kill()
+    assert_refused(etcd.data_dir, etcd.data_dir)
+    with etcd:
+        assert etcd.post("/v3/kv/range", {"key": PAIR["key"]})["count"] == "1"
+    assert_refused(etcd.data_dir, etcd.data_dir)
+
+
+@pytest.mark.parametrize(
+    "loss", ["torn write", "no WAL", "no db", "empty db", "damaged db"]
+)
+def test_damaged_directory_is_refused_without_a_repair(etcd, loss):
+    wal, database = etcd.data_dir / "member/wal", etcd.data_dir / DB
+    tear(wal)
+    if loss == "no WAL":
+        shutil.rmtree(wal)
+    elif loss == "no db":
+        database.unlink()
+    elif loss != "torn write":
+        database.write_bytes(b"" if loss == "empty db" else bytes(1 << 15))
+    match = "snap/db: " if loss == "damaged db" else WAYS_FORWARD
+    assert_refused(etcd.data_dir, etcd.data_dir, match)
+
+
+def test_wal_without_a_database_is_replayed_on_request(etcd):
+    (etcd.data_dir / DB).unlink()
+    with miniet.Server(etcd.data_dir, convert_etcd_data=True) as server:
+        assert server.dump() == {"k": "v"}
+
+
+def test_separate_wal_directory_is_refused_with_any_data_directory(tmp_path):
+    wal = tmp_path / "wal"
+    with etcd_on(tmp_path / "data", "3.6", f"--wal-dir={wal}"):
+        pass
+    for name in ("data", "new"):
+        assert_refused(tmp_path, tmp_path / name, wal_dir=str(wal))
+
+
+def test_every_way_to_start_a_server_refuses(etcd, etcd_factory):
+    async def start():
+        async with miniet.AsyncServer(etcd.data_dir):
+            pass
+
+    before = fingerprint(etcd.data_dir)
+    with pytest.raises(DataError, match=WAYS_FORWARD):
+        asyncio.run(start())
+    with pytest.raises(DataError, match=WAYS_FORWARD):
+        etcd_factory(data_dir=etcd.data_dir, process=True)
+    url = "https://127.0.0.1:0"
+    flags = [f"--{kind}-client-urls={url}" for kind in ("listen", "advertise")]
+    flags += ["--auto-tls", f"--data-dir={etcd.data_dir}"]  # would save a certificate
+    serve = [sys.executable, "-m", "miniet", "serve", *flags]
+    done = subprocess.run(serve, capture_output=True, text=True, timeout=30)
+    assert done.returncode == 1
+    assert re.search(WAYS_FORWARD, done.stderr)
+    assert fingerprint(etcd.data_dir) == before
+
+
+@pytest.mark.parametrize("release", RESTORES)
+def test_restored_directory_is_refused_once_an_etcd_has_run_on_it(tmp_path, release):
+    with etcd_on(tmp_path / "first", release) as first:
+        first.post("/v3/kv/put", PAIR)
+    used, unused = tmp_path / "used", tmp_path / "unused"
+    restore = program(RESTORES[release], release), "snapshot", "restore"
+    run(*restore, first.data_dir / DB, "--skip-hash-check", f"--data-dir={used}")
+    shutil.copytree(used, unused)
+    with etcd_on(used, release):
+        pass
+    assert_refused(used, used)
+    with miniet.Server(unused) as server:
+        assert server.dump() == {"k": "v"}
+
+
+@pytest.mark.parametrize("etcd", RESTORES, indirect=True)
+def test_interrupted_conversion_finishes_unless_an_etcd_has_run_since(etcd, tmp_path):
+    # etcd's own defragmentation leaves a file with a similar name.
+    shutil.copyfile(etcd.data_dir / DB, etcd.data_dir / f"{DB}.tmp.12345678")
+    assert_refused(etcd.data_dir, etcd.data_dir)
+    with closing(Backend(tmp_path / "copy", quota_bytes=0, durable=False)) as copy:
+        copy.open()
+    (tmp_path / "copy").rename(etcd.data_dir / f"{DB}.tmp.0123abcd")
+    (etcd.data_dir / f"{DB}.bbolt").hardlink_to(etcd.data_dir / DB)
+    with miniet.Server(shutil.copytree(etcd.data_dir, tmp_path / "left")) as server:
+        assert server.dump() == {"k": "v"}
+    with etcd:
+        pass
+    assert_refused(etcd.data_dir, etcd.data_dir)
+
+
+def test_cluster_converts_the_data_that_a_cluster_created(tmp_path):
+    with miniet.Cluster(2, tmp_path, command=program("etcd", "3.6")) as cluster:
+        cluster.load({"k": "v"})
+    with miniet.Cluster(2, tmp_path) as cluster:
+        assert cluster.dump() == {"k": "v"}
+
+
+def test_cluster_converts_other_data_only_on_request(etcd, tmp_path):
+    with miniet.Cluster(1, tmp_path, command=program("etcd", "3.6")):
+        pass
+    before = fingerprint(etcd.data_dir)
+    for _ in range(2):  # a refused attempt must not make the data the cluster's own
+        with (
+            pytest.raises(miniet.StartError, match="--convert-etcd-data"),
+            miniet.Cluster(1, tmp_path),
+        ):
+            pass
+    assert fingerprint(etcd.data_dir) == before
+    with miniet.Cluster(1, tmp_path, convert_etcd_data=True) as cluster:
+        assert cluster.dump() == {"k": "v"}
+        endpoints = cluster.endpoints
+    with miniet.Cluster(1, tmp_path) as cluster:
+        assert cluster.endpoints == endpoints
