@@ -21,7 +21,7 @@ their tags and change logs.
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from functools import cache
 from typing import Any, Literal
@@ -341,6 +341,9 @@ class Release:
     """Status has `dbSizeInUse` and `raftAppliedIndex`."""
     reads_v2_facts: bool = True
     """Raft entries with v2 store requests are applied. Later releases panic on them."""
+    reads_v3_facts: bool = False
+    """Member names and the cluster version are applied as internal requests, too.
+    Earlier releases panic on them."""
     writes_v2_facts: bool = True
     """Member names and the cluster version are proposed as v2 store requests.
 
@@ -506,11 +509,16 @@ class Release:
 
     @property
     def apply_rules(self) -> tuple[bool, ...]:
-        """The rules that members must share to apply every entry identically."""
+        """The rules that members must share to apply every entry identically.
+
+        `engine.apply.depends_on_release` lists the entries that they affect.
+        """
         return (
             self.validates_permission_ranges,
             self.authorizes_nested_txns,
             self.authorizes_txn_put_options,
+            self.counts_nested_puts,
+            self.logs_plaintext_passwords,
         )
 
     @property
@@ -601,6 +609,7 @@ _CHANGES = (
         {
             "pre_vote": True,
             "lowers_cluster_version": True,
+            "reads_v3_facts": True,
             "has_downgrade": True,
             "has_auth_status": True,
             "reads_members_linearizably": True,
@@ -730,6 +739,12 @@ def release_of(version: str) -> Release:
         if change.is_in(minor, patch):
             fields |= change.fields
     return Release(minor=minor, patch=patch, **fields)
+
+
+def oldest_of(releases: Iterable[Release | None]) -> Release | None:
+    """Return the lowest version, ignoring None; None if there is no release."""
+    known = filter(None, releases)
+    return min(known, key=lambda each: (each.minor, each.patch), default=None)
 
 
 def can_emulate(version: object) -> bool:

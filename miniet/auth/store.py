@@ -55,7 +55,7 @@ class AuthStore:
     def __init__(
         self, backend: AuthBackend, tokens: Tokens, *, validates_ranges: bool = True
     ) -> None:
-        self._validates_ranges = validates_ranges
+        self.validates_ranges = validates_ranges
         self._backend = backend
         self.tokens = tokens
         self.is_enabled = False
@@ -311,7 +311,7 @@ class AuthStore:
         """
         if permission is None:
             raise PermissionMissingError
-        if self._validates_ranges and not permission.is_valid:
+        if self.validates_ranges and not permission.is_valid:
             raise InvalidManagementError
         role = self._role(name)
         permissions, key = role.permissions, permission.key

@@ -32,9 +32,10 @@ class ServeCommand(click.Command):
     miniet, such as --backend-bbolt-freelist-type. A flag that enables a missing
     feature, such as --memory-mlock, is rejected with the reason.
 
-    Without --emulate, existing data keeps its cluster version, and the flags and
-    metrics of older etcd releases remain available. With --emulate, older data
-    is upgraded to the emulated release.
+    Without --emulate, existing data keeps its cluster version, a member applies
+    entries as its peers' release does, and the flags and metrics of older etcd
+    releases remain available. With --emulate, older data is upgraded to the
+    emulated release.
     """
 
     def __init__(self) -> None:

@@ -244,6 +244,22 @@ class Applier:
         return DoneResult()
 
 
+def depends_on_release(request: Request, identity: Identity | None) -> bool:
+    """Return whether `Release.apply_rules` can change a request's outcome."""
+    if isinstance(request, TxnRequest):
+        return any(
+            isinstance(op, TxnRequest)
+            or (identity and isinstance(op, PutRequest) and (op.prev_kv or op.lease))
+            for op in (*request.success, *request.failure)
+        )
+    if not isinstance(request, AuthRequest):
+        return False
+    if request.kind == AuthKind.ROLE_GRANT_PERMISSION:
+        permission = request.arguments[1]
+        return permission is not None and not permission.is_valid
+    return request.kind in PASSWORD_KINDS and request.arguments[1] == ""
+
+
 def _cost_bytes(request: Request, counts_nested: bool) -> int:
     """Return the bytes that the request may add to the backend; 0 = none."""
     if isinstance(request, PutRequest):

@@ -2,7 +2,7 @@
 
 A txn needs the permissions of both branches, whichever will run.
 
-Older etcd releases skip some checks within a txn. When emulating such a release,
+Older etcd releases skip some checks within a txn. Under the rules of such a release,
 `check` skips them too, because a committed entry must have the same outcome on all
 members. The server then runs the full `check_operation` before it proposes a txn, so
 miniet's own clients cannot exploit the skipped checks.
@@ -42,7 +42,7 @@ class Authorization:
         lessor: Lessor,
         release: Release = _STRICT,
     ) -> None:
-        self._release = release
+        self.release = release
         self.auth = auth
         self._access = access
         self._lessor = lessor
@@ -59,7 +59,7 @@ class Authorization:
         if isinstance(request, _KEYED):
             self.check_operation(identity, request)
         elif isinstance(request, TxnRequest):
-            self._check_txn(identity, request, self._release)
+            self._check_txn(identity, request, self.release)
         elif isinstance(request, LeaseRevokeRequest):
             self.check_lease_writes(identity, request.lease_id)
         elif isinstance(request, AuthRequest):

@@ -75,6 +75,7 @@ from miniet.raft import (
     Status,
     decode_conf_change,
 )
+from miniet.releases import Release
 
 
 class Engine:
@@ -187,6 +188,15 @@ class Engine:
         members = self.config.founders or (self.config.member.founder(),)
         in_order = sorted(members, key=lambda member: member.member_id)
         self._raft.bootstrap([(each.member_id, each.to_json()) for each in in_order])
+
+    def follow(self, release: Release) -> None:
+        """Apply further entries as `release` does, instead of `config.release`."""
+        self._state.follow(release)
+
+    @property
+    def rules(self) -> Release:
+        """The release whose rules decide the outcome of an entry."""
+        return self._applier.release
 
     def restore(self) -> None:
         """Load the state from the backend; call this once, before anything else.
@@ -779,8 +789,13 @@ class Engine:
         """Drop all applied entries; use this only without a log on disk."""
         if self._applied_index > self._snapshots.disk_index:
             self.make_snapshot()
-            if self._applied_index >= self._raft_storage.first_index():
-                self._snapshots.truncate(self._applied_index)
+            self.drop_applied()
+
+    def drop_applied(self) -> None:
+        """Drop applied entries from memory, so that followers get a snapshot."""
+        if self._applied_index >= self._raft_storage.first_index():
+            self._snapshot()
+            self._snapshots.truncate(self._applied_index)
 
     def statistics(self) -> EngineStatistics:
         """Return the current counts of all components."""

@@ -125,6 +125,15 @@ def decode(data: bytes) -> tuple[int, Request, Identity | None]:
     raise ValueError("the entry has an unknown request type")
 
 
+def needs_v3_facts(data: bytes) -> bool:
+    """Return whether an entry is a fact in the form that etcd 3.4 cannot read."""
+    facts = (ClusterVersionSetRequest, MemberAttributesSetRequest)
+    try:
+        return not is_v2_request(data) and isinstance(decode(data)[1], facts)
+    except ValueError:  # such as the empty entry that begins a term
+        return False
+
+
 def revoked_lease(data: bytes) -> int | None:
     """Return the ID of the lease that an entry revokes; None for other entries."""
     if not data.startswith(_TAGS[RequestKind.LEASE_REVOKE]):

@@ -20,6 +20,7 @@ from miniet.engine.quota import Quota
 from miniet.engine.versions import Versions
 from miniet.lease import Lessor
 from miniet.mvcc import Store
+from miniet.releases import Release
 from miniet.watch import WatchableStore
 
 
@@ -96,6 +97,12 @@ class State:
             on_applied=config.on_applied,
             hash_password=config.hash_password,
         )
+
+    def follow(self, release: Release) -> None:
+        """Apply further entries by the rules of `release`."""
+        self.applier.release = self.authorization.release = release
+        self.auth.validates_ranges = release.validates_permission_ranges
+        self.versions.note(release)
 
     def restore(self) -> None:
         """Load everything from the backend at startup.

@@ -90,8 +90,7 @@ def check_cluster_version(known: str, release: Release) -> None:
 def check_peer_version(version: str, release: Release) -> None:
     """Check that another member's etcd version is compatible with `release`.
 
-    Log a warning if that member applies entries differently. An unknown version passes
-    the check.
+    An unknown version passes the check.
 
     Raises:
         DataError: that member would crash on the entries that `release` writes.
@@ -105,12 +104,6 @@ def check_peer_version(version: str, release: Release) -> None:
             f"another member runs etcd {peer.name}, which cannot read the raft entries "
             f"of etcd {release.line}",
             remedy=f"start with --emulate={peer.name}",
-        )
-    if peer.apply_rules != release.apply_rules:
-        logger.warning(
-            "another member checks permissions differently, so the data can diverge "
-            "if authentication is enabled; start with --emulate=%s",
-            peer.name,
         )
 
 
@@ -144,9 +137,12 @@ class Versions:
         self._expects_peers = False
         for version in versions:
             with suppress(ValueError):  # no response, or no cluster version yet
-                release = release_of(version)
-                if release.minor < self._oldest_heard.minor:
-                    self._oldest_heard = release
+                self.note(release_of(version))
+
+    def note(self, release: Release) -> None:
+        """Record that another member runs `release`."""
+        if release.minor < self._oldest_heard.minor:
+            self._oldest_heard = release
 
     @property
     def awaits_peers(self) -> bool:

@@ -37,12 +37,14 @@ from miniet.peer.message_stream import MessageReader, MessageWriter
 from miniet.peer.messages import decode_message, encode_message
 from miniet.peer.requests import (
     Identity,
+    PeerRules,
     Refusal,
     StreamKind,
     check_answer,
     check_request,
     check_stream_request,
     parse_id,
+    rules_in,
     stream_path,
 )
 from miniet.peer.snapshot_body import SnapshotHead, encode_snapshot_head
@@ -53,6 +55,7 @@ __all__ = [
     "Identity",
     "MessageReader",
     "MessageWriter",
+    "PeerRules",
     "Refusal",
     "SnapshotHead",
     "StreamKind",
@@ -63,5 +66,6 @@ __all__ = [
     "encode_message",
     "encode_snapshot_head",
     "parse_id",
+    "rules_in",
     "stream_path",
 ]

@@ -8,10 +8,13 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
+from miniet.releases import Release, release_of
+
 MIN_CLUSTER_VERSION: Final = "3.0.0"
 """The oldest cluster version that the protocol supports; the same in all releases."""
 
 _OLDEST: Final = (3, 0)
+_FOLLOWS: Final = "X-Miniet-Follows"
 _ABSENT: Final = "2.0.0"
 _STREAM_PATH: Final = "/raft/stream/"
 
@@ -47,12 +50,15 @@ class Identity:
 
     version: the etcd version, with three numbers, such as `3.6.14`. Peers panic if it
         has only two.
+    follows: for a miniet without `--emulate`, the release whose rules it applies, or
+        `none`. Empty for a member that always applies the rules of `version`.
     """
 
     member_id: int
     cluster_id: int
     version: str
     peer_urls: tuple[str, ...]
+    follows: str = ""
 
     def request_headers(self, receiver: int | None = None) -> dict[str, str]:
         """Return the headers for a request to a path under `/raft`.
@@ -68,16 +74,45 @@ class Identity:
             "X-Etcd-Cluster-ID": f"{self.cluster_id:x}",
             "X-PeerURLs": ",".join(self.peer_urls),
         }
+        if self.follows:
+            headers[_FOLLOWS] = self.follows
         if receiver is not None:
             headers["X-Raft-To"] = f"{receiver:x}"
         return headers
 
     def answer_headers(self) -> tuple[tuple[str, str], ...]:
         """Return the response headers; a peer needs them to accept a stream."""
-        return (
+        headers = (
             ("X-Etcd-Cluster-Id", f"{self.cluster_id:x}"),
             ("X-Server-Version", self.version),
         )
+        return (*headers, (_FOLLOWS, self.follows)) if self.follows else headers
+
+
+@dataclass(slots=True, frozen=True)
+class PeerRules:
+    """The rules by which a peer applies entries.
+
+    release: None if the peer follows no release yet, or names an unknown one.
+    is_fixed: False for a miniet without `--emulate`, which follows the other members.
+    """
+
+    release: Release | None
+    is_fixed: bool
+
+
+def rules_in(headers: Mapping[str, str], version: str = "") -> PeerRules:
+    """Read a peer's rules from its headers, by lower-case name.
+
+    Args:
+        version: the peer's version, for a response that lacks it in the headers.
+    """
+    follows = headers.get(_FOLLOWS.lower())
+    name = follows or headers.get("x-server-version", version)
+    try:
+        return PeerRules(release_of(name), not follows)
+    except ValueError:
+        return PeerRules(None, not follows)
 
 
 def stream_path(kind: StreamKind, asker: int) -> str:

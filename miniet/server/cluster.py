@@ -8,7 +8,8 @@ Source: etcd v3.6.14 server/etcdserver/bootstrap.go, api/membership/cluster.go
 (ValidateClusterAndAssignIDs).
 """
 
-from collections.abc import Mapping
+import asyncio
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -17,7 +18,7 @@ from miniet.engine.versions import check_cluster_version
 from miniet.errors import DataError
 from miniet.pb import etcdserver_pb2
 from miniet.peer import Identity
-from miniet.releases import Release
+from miniet.releases import Release, oldest_of
 from miniet.server.errors import ConfigError, StartError
 from miniet.server.member.bootstrap import BuiltMember
 from miniet.server.member.cluster_member import ClusterMember
@@ -68,12 +69,13 @@ class ClusterPort:
         self._config = config
         is_durable = member.temporary_directory is None
         self._member = ClusterMember(
-            driver, member.backend, leader_calls, is_durable=is_durable
+            driver, member.backend, leader_calls, member.followed, is_durable=is_durable
         )
         own = member.engine.config
         urls = config.initial_advertise_peer_urls
+        follows = member.followed.name if member.followed else ""
         identity = Identity(
-            own.member.member_id, own.cluster_id, own.release.name, urls
+            own.member.member_id, own.cluster_id, own.release.name, urls, follows
         )
         self._network = PeerNetwork(
             identity,
@@ -153,7 +155,8 @@ async def find_cluster(config: Config, certificates: Path) -> Joined | None:
 
     Raises:
         ConfigError: `--initial-cluster` does not match the existing cluster.
-        StartError: no other member responds, or this member was already bootstrapped.
+        StartError: no other member responds, this member was already bootstrapped, or
+            it cannot apply the cluster's entries as the other members do.
     """
     founders = config.founders.values()
     others = [url for name, urls in founders if name != config.name for url in urls]
@@ -176,12 +179,14 @@ async def find_cluster(config: Config, certificates: Path) -> Joined | None:
             "information from the given URLs"
         )
     joined = _find_own(config, existing)
-    for name, urls in founders:
-        if name != config.name:
-            versions = await ask_versions(urls, tls)
-            if versions is not None and versions.cluster:
-                _check_joinable(config.release, versions)
-                return joined
+    for urls in joined.peers.values():
+        versions = await ask_versions(urls, tls)
+        if versions is not None and versions.cluster:
+            _check_joinable(config.release, versions)
+            if versions.rules.release is not None and not config.emulates_exactly:
+                asking = (ask_versions(each, tls) for each in joined.peers.values())
+                _check_followable(filter(None, await asyncio.gather(*asking)))
+            return joined
     raise StartError("incompatible with current running cluster")
 
 
@@ -198,6 +203,18 @@ def _check_joinable(release: Release, versions: MemberVersions) -> None:
             f"incompatible with current running cluster: its version is "
             f"{versions.cluster}; start with --emulate={versions.server}"
         ) from None
+
+
+def _check_followable(peers: Iterable[MemberVersions]) -> None:
+    """Reject a cluster whose members apply entries by different rules."""
+    releases = {p.rules.release for p in peers if p.rules.is_fixed and p.rules.release}
+    oldest = oldest_of(releases)
+    if oldest and any(each.apply_rules != oldest.apply_rules for each in releases):
+        names = " and ".join(sorted(each.name for each in releases))
+        raise StartError(
+            f"the members run etcd {names}, which apply some entries differently; "
+            f"finish their upgrade, or start with --emulate={oldest.name}"
+        )
 
 
 def _find_own(config: Config, existing: ExistingCluster) -> Joined:

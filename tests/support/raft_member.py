@@ -116,6 +116,9 @@ class RaftMember:
         self.snapshots.append((message, database))
         self.step(message)
 
+    def hear(self, member_id: int, rules: object) -> None:
+        pass
+
     def is_removed(self, member_id: int) -> bool:
         return member_id in self._removed
 

@@ -12,6 +12,7 @@ Only for a cluster of several members:
 
     ports           interfaces between the member and its peer port
     cluster_member  messages, snapshots and the member list, between driver and network
+    followed        the release whose rules a member without `--emulate` applies
     received        databases from a leader, until they are installed or not needed
     peer_answers    responses to the peers' HTTP requests
     leader_calls    requests that are forwarded to the leader

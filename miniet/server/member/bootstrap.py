@@ -7,6 +7,7 @@ entries. The log of a new member starts with one membership change.
     <data-dir>/member/wal/*.wal       log segments
     <data-dir>/member/snap/*.snap     raft snapshots
     <data-dir>/member/snap/db         backend
+    <data-dir>/member/followed-release  see `followed`
 
 The directory may be that of a real etcd: see `takeover`.
 """
@@ -37,6 +38,7 @@ from miniet.pb import etcdserver_pb2
 from miniet.raft import EntryType, MemoryStorage, Snapshot
 from miniet.raft.codec import decode_conf_change
 from miniet.raft.sizes import NO_LIMIT
+from miniet.server.member.followed import FILE_NAME, FollowedRelease
 from miniet.server.member.log_store import DiskLog, LogStore, MemoryLog
 from miniet.server.member.logged_passwords import hash_truncated
 from miniet.server.member.new_cluster import check_voter, leave_others
@@ -82,6 +84,8 @@ class BuiltMember:
     """Counts of client calls; the transport writes them."""
     network: Network | None = None
     """The connections to other members; None for a single member."""
+    followed: FollowedRelease | None = None
+    """None if `--emulate` fixes the rules."""
 
     def statistics(self) -> ServerStatistics:
         """Return the current statistics of every component."""
@@ -181,6 +185,11 @@ def build_member(
             identity = joined or _new_identity(config)
             if seed is not None:
                 seed(root / "snap" / "db")
+        followed = None
+        if config.emulates_exactly:
+            (root / FILE_NAME).unlink(missing_ok=True)
+        else:
+            followed = FollowedRelease(root / FILE_NAME, is_durable=is_durable)
         backend = _backend(config, root, durations, is_durable=is_durable)
         backend.open()
     except BaseException:
@@ -193,6 +202,9 @@ def build_member(
     metrics = call_metrics or CallMetrics()
     member = BuiltMember(new_engine(), backend, log, temporary, metrics)
     _restore(member, config, identity, new_engine)
+    member.followed = followed
+    if followed is not None and followed.release is not None:
+        member.engine.follow(followed.release)
     return member
 
 

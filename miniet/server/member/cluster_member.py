@@ -24,11 +24,14 @@ from miniet.backend.mapped_file import preload
 from miniet.clock import monotonic
 from miniet.common.terminal import get_logger
 from miniet.engine.errors import NotLeaderError
+from miniet.engine.request_codec import needs_v3_facts
 from miniet.engine.versions import check_peer_version
 from miniet.errors import DataError
-from miniet.raft import Message, MessageType, Snapshot
+from miniet.peer import PeerRules
+from miniet.raft import EntryType, Message, MessageType, Snapshot
 from miniet.server.errors import LostEntriesError
 from miniet.server.member.driver import Driver
+from miniet.server.member.followed import FollowedRelease
 from miniet.server.member.leader_calls import LeaderCalls
 from miniet.server.member.peer_answers import PeerAnswers
 from miniet.server.member.ports import Network
@@ -73,11 +76,14 @@ class ClusterMember(PeerAnswers):
         driver: Driver,
         backend: Backend,
         leader_calls: LeaderCalls,
+        followed: FollowedRelease | None = None,
         *,
         is_durable: bool,
     ) -> None:
         super().__init__(driver, leader_calls)
         self._backend = backend
+        self._followed = followed
+        self._must_drop_log = False
         self._received = ReceivedDatabases(backend, is_durable=is_durable)
         self._own_id = self._engine.config.member.member_id
         self.first_peers: Mapping[int, tuple[str, ...]] = {}
@@ -174,7 +180,26 @@ class ClusterMember(PeerAnswers):
 
     def send(self, messages: Sequence[Message]) -> None:
         """Send raft messages."""
+        if self._followed is not None and not self._engine.rules.reads_v3_facts:
+            readable = [each for each in messages if self._is_readable(each)]
+            self._must_drop_log |= len(readable) < len(messages)
+            messages = readable
         self._network.send(messages)
+
+    def _is_readable(self, message: Message) -> bool:
+        """Return False if a message has an entry on which its recipient would panic.
+
+        The log has such entries if an initial member runs etcd 3.4, and has started
+        after the others. That member gets a snapshot instead.
+        """
+        assert self._followed is not None
+        peer = self._followed.peers.get(message.to)
+        if message.type != MessageType.APP or peer is None or not peer.is_fixed:
+            return True
+        return (peer.release is None or peer.release.reads_v3_facts) or not any(
+            each.type == EntryType.NORMAL and needs_v3_facts(each.data)
+            for each in message.entries
+        )
 
     async def install(self, snapshot: Snapshot) -> None:
         """Replace the member's state with the database received for a snapshot."""
@@ -193,6 +218,9 @@ class ClusterMember(PeerAnswers):
         if engine.membership.changes_total != self._told_changes:
             self._tell_members()
         self._received.drop_up_to(engine.applied_index)
+        if self._must_drop_log and not engine.is_applying:
+            self._must_drop_log = False
+            engine.drop_applied()
         requests = engine.peers.snapshot_requests
         if requests and not engine.is_applying:
             engine.peers.snapshot_requests = []
@@ -214,6 +242,22 @@ class ClusterMember(PeerAnswers):
         if membership.get(self._own_id) is not None:
             self.first_peers = {}
         self._network.set_members({**self.others(), **self.first_peers})
+        self._follow()
+
+    def _follow(self, *senders: int) -> None:
+        """Choose the rules again; `senders` count even if they are not members yet."""
+        followed, members = self._followed, {*self.others(), *self.first_peers}
+        try:
+            if followed is None or not followed.choose(members.union(senders)):
+                return
+        except OSError as error:
+            self._driver.fail(DataError(f"cannot save the followed release: {error}"))
+            return
+        assert followed.release is not None
+        logger.info("applying entries by the rules of etcd %s", followed.name)
+        self._engine.follow(followed.release)
+        others = [key for key, each in followed.peers.items() if not each.is_fixed]
+        self._network.announce(followed.name, others)
 
     def others(self) -> dict[int, tuple[str, ...]]:
         """Return the peer URLs of the other members, by member ID."""
@@ -250,6 +294,12 @@ class ClusterMember(PeerAnswers):
         self._network.send_snapshot(message, database)
 
     # ---- called by the peer port
+
+    def hear(self, member_id: int, rules: PeerRules) -> None:
+        """Learn a peer's rules; see `ports.Member`."""
+        if self._followed is not None and self._followed.peers.get(member_id) != rules:
+            self._followed.peers[member_id] = rules
+            self._follow(member_id)
 
     def step(self, message: Message) -> None:
         """Pass a peer's raft message to the engine; ignore an unacceptable one.

@@ -5,12 +5,15 @@ The driver calls `Network`, and the peer port calls `Member`. A single member ha
 be read in a thread.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from miniet.raft import Message, Snapshot
 from miniet.server.rpc.statistics import NetworkStatistics
+
+if TYPE_CHECKING:
+    from miniet.peer import PeerRules
 
 Answer = tuple[int, bytes]
 """Status and body of an HTTP response on the peer port."""
@@ -60,6 +63,10 @@ class Network(Protocol):
         """
         ...
 
+    def announce(self, follows: str, member_ids: Iterable[int]) -> None:
+        """Change `Identity.follows`; these members get it with the next message."""
+        ...
+
     def active_since_s(self, member_id: int) -> float | None:
         """Return the monotonic time at which a member connected.
 
@@ -105,6 +112,10 @@ class Link(Protocol):
 
 class Member(Protocol):
     """This member, as the peer port sees it."""
+
+    def hear(self, member_id: int, rules: "PeerRules") -> None:
+        """Learn a peer's rules; call this before its messages are processed."""
+        ...
 
     def step(self, message: Message) -> None:
         """Process a peer's raft message; ignore an unacceptable one.

@@ -19,6 +19,8 @@ from miniet.common.schema import (
     META_BUCKET,
 )
 from miniet.common.terminal import get_logger
+from miniet.engine.apply import depends_on_release
+from miniet.engine.request_codec import decode
 from miniet.engine.v2_tree import member_in_snapshot
 from miniet.engine.versions import check_cluster_version
 from miniet.errors import DataError
@@ -50,11 +52,12 @@ def check_directory(config: Config, database: Path, wal: Path) -> None:
     """Refuse the data of a real etcd, unless it may be converted. This only reads.
 
     Raises:
-        DataError: the data is or may be an etcd's, or is damaged.
+        DataError: the data is or may be an etcd's, is damaged, or needs `--emulate`.
     """
     if config.convert_etcd_data:
-        return
-    if is_bolt_file(database):
+        if not config.emulates_exactly:
+            _check_replay(database, wal)
+    elif is_bolt_file(database):
         if not (_is_being_converted(database) or _is_restored(database.parent, wal)):
             raise DataError(
                 "this is a real etcd's data",
@@ -77,6 +80,30 @@ def check_directory(config: Config, database: Path, wal: Path) -> None:
                     remedy="restore the file, read the rest with `miniet inspect`, "
                     f"start from a snapshot, or pass {_CONVERT} to rebuild the file "
                     "for miniet",
+                )
+
+
+def _check_replay(database: Path, wal: Path) -> None:
+    """Refuse to replay an entry whose outcome depends on etcd's patch release.
+
+    The directory does not record that release, and the peers may be down.
+    """
+    if not is_bolt_file(database) or not wal.is_dir():
+        return
+    version, _, applied_index = _read_cluster(database)
+    log = load_log(wal, database.parent)
+    first, end = max(applied_index + 1, log.first_index()), log.last_index() + 1
+    for entry in log.entries(first, end, NO_LIMIT) if first < end else ():
+        if entry.type != EntryType.NORMAL or not entry.data:
+            continue
+        with suppress(ValueError):  # the replay reports an unreadable entry
+            _, request, identity = decode(entry.data)
+            if depends_on_release(request, identity):
+                raise DataError(
+                    f"the outcome of entry {entry.index} depends on etcd's release",
+                    path=os.fspath(wal),
+                    remedy="start with --emulate set to the version that `etcd "
+                    f"--version` prints (cluster version: {version or 'unknown'})",
                 )
 
 

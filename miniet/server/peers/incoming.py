@@ -11,6 +11,7 @@ from miniet.peer import (
     Refusal,
     StreamKind,
     check_answer,
+    rules_in,
     stream_path,
 )
 from miniet.raft import MessageType
@@ -136,6 +137,7 @@ class IncomingStream:
     def _begin(self, head: Head) -> TakeBody:
         if self._problem(head) is not None:
             return len
+        self._context.member.hear(self._member_id, rules_in(head.headers))
         own_id = self._context.identity.member_id
         self._reader = (
             AppendReader(self._member_id, own_id)

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from miniet.engine.membership import Member
-from miniet.peer import parse_id
+from miniet.peer import PeerRules, parse_id, rules_in
 from miniet.server.peers.client import Head, request
 
 
@@ -28,6 +28,7 @@ class MemberVersions:
 
     server: str
     cluster: str
+    rules: PeerRules
 
 
 async def ask_members(
@@ -70,12 +71,16 @@ async def ask_versions(
     """Fetch one member's versions; None if none of its URLs responds."""
     for url in urls:
         answer = await _ask(url, tls, "/version")
+        if answer is None:
+            continue
+        head, body = answer
         try:
-            versions: Any = json.loads(answer[1]) if answer is not None else None
+            versions: Any = json.loads(body)
             server, cluster = versions["etcdserver"], versions["etcdcluster"]
         except (ValueError, TypeError, KeyError):
             continue
-        return MemberVersions(server, "" if cluster == "not_decided" else cluster)
+        cluster = "" if cluster == "not_decided" else cluster
+        return MemberVersions(server, cluster, rules_in(head.headers, str(server)))
     return None
 
 

@@ -10,6 +10,7 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -180,6 +181,12 @@ class PeerNetwork:
                 stranger.close()
             if self._is_running:
                 peer.start()
+
+    def announce(self, follows: str, member_ids: Iterable[int]) -> None:
+        """Change the header that names the followed release; see `ports.Network`."""
+        self._context.identity = replace(self._context.identity, follows=follows)
+        for member_id in self._peers.keys() & member_ids:
+            self._peers[member_id].end_streams()
 
     def active_since_s(self, member_id: int) -> float | None:
         """Return the monotonic time at which a member connected, or None."""

@@ -25,6 +25,7 @@ from miniet.peer import (
     check_stream_request,
     decode_message,
     parse_id,
+    rules_in,
 )
 from miniet.raft import Message, MessageType
 from miniet.server.http.messages import (
@@ -86,7 +87,6 @@ class PeerPages:
 
     def __init__(self, context: Context, roster: Roster, snap_dir: Path) -> None:
         self._context = context
-        self._identity = context.identity
         self._member = context.member
         self._roster = roster
         self._snap_dir = snap_dir
@@ -133,7 +133,7 @@ class PeerPages:
         asked = check_stream_request(
             request.path,
             request.headers,
-            self._identity,
+            self._context.identity,
             self._roster.is_known,
             self._member.is_removed,
         )
@@ -143,8 +143,9 @@ class PeerPages:
                 self._meet(request)
             return self._refuse(asked)
         kind, member_id = asked
+        self._member.hear(member_id, rules_in(request.headers))
         frames = self._roster.open_stream(member_id, kind)
-        return Response(frames, headers=self._identity.answer_headers())
+        return Response(frames, headers=self._context.identity.answer_headers())
 
     def _log_refusal(self, sender: str, refusal: Refusal) -> None:
         """Log why a peer's stream was rejected, unless that was just logged."""
@@ -154,7 +155,7 @@ class PeerPages:
             logger.warning("rejected a stream peer=%s error=%s", sender, text)
 
     async def _message(self, request: Request) -> Response:
-        refusal = check_request(request.headers, self._identity)
+        refusal = check_request(request.headers, self._context.identity)
         if refusal is not None:
             return self._refuse(refusal)
         self._meet(request)
@@ -165,6 +166,7 @@ class PeerPages:
         self._roster.count_message(message.sender, len(request.body))
         if not self._is_acceptable(message):
             return self._refuse(Refusal.PROCESSING)
+        self._hear(request)
         try:
             self._context.step(message)
         except ValueError:
@@ -173,7 +175,7 @@ class PeerPages:
 
     async def _snapshot(self, request: Request) -> Response:
         """Save an incoming database, then pass its `SNAP` message to raft."""
-        refusal = check_request(request.headers, self._identity)
+        refusal = check_request(request.headers, self._context.identity)
         if refusal is not None:
             return self._refuse(refusal)
         assert request.arriving is not None
@@ -187,6 +189,7 @@ class PeerPages:
             return self._refuse(Refusal.NO_SNAPSHOT)
         if not self._is_acceptable(message):
             return self._refuse(Refusal.PROCESSING)
+        self._hear(request)
         try:
             path = await save_database(self._snap_dir, begin, request.arriving)
             self._roster.count_snapshot(message.sender, path.stat().st_size)
@@ -201,9 +204,13 @@ class PeerPages:
         return self._accept()
 
     def _is_acceptable(self, message: Message) -> bool:
-        return message.to == self._identity.member_id and not self._member.is_removed(
-            message.sender
-        )
+        is_for_this_member = message.to == self._context.identity.member_id
+        return is_for_this_member and not self._member.is_removed(message.sender)
+
+    def _hear(self, request: Request) -> None:
+        # A forwarded proposal has another sender than its request.
+        if sender := parse_id(request.headers.get("x-server-from", "")):
+            self._member.hear(sender, rules_in(request.headers))
 
     def _meet(self, request: Request) -> None:
         """Record an unknown sender's URLs, so that this member can respond to it.
@@ -243,7 +250,7 @@ class PeerPages:
 
     async def _hash_kv(self, request: Request) -> Answer:
         cluster_id = request.headers.get("x-etcd-cluster-id")
-        if cluster_id not in (None, f"{self._identity.cluster_id:x}"):
+        if cluster_id not in (None, f"{self._context.identity.cluster_id:x}"):
             status, text = Refusal.CLUSTER.value
             return status, f"{text}\n".encode()
         try:
@@ -280,13 +287,13 @@ class PeerPages:
             status, body = await answer(request)
             if status != HTTPStatus.OK:
                 return self._error(HTTPStatus(status), body.decode())
-            headers = self._identity.answer_headers()
+            headers = self._context.identity.answer_headers()
             return Response(body, content_type, headers=headers)
 
         return handle
 
     def _accept(self) -> Response:
-        headers = self._identity.answer_headers()
+        headers = self._context.identity.answer_headers()
         return Response(b"", status=HTTPStatus.NO_CONTENT, headers=headers)
 
     def _refuse(self, refusal: Refusal) -> Response:
@@ -294,7 +301,7 @@ class PeerPages:
         return self._error(HTTPStatus(status), f"{text}\n")
 
     def _error(self, status: HTTPStatus, text: str) -> Response:
-        return error_response(status, text, *self._identity.answer_headers())
+        return error_response(status, text, *self._context.identity.answer_headers())
 
 
 def _route(handler: Handler, method: str = "GET") -> Route:

@@ -67,8 +67,12 @@ class Peer:
             task.cancel()
         self._posts.close()
         self.pool.close()
-        for stream in self._outgoing.values():
-            stream.close()
+        self.end_streams()
+
+    def end_streams(self) -> None:
+        """End the outgoing streams; messages are posted until the peer reopens them."""
+        while self._outgoing:
+            self._outgoing.popitem()[1].close()
 
     def send(self, message: Message) -> bool:
         """Queue a message; return False if it was dropped by a full queue."""

@@ -42,7 +42,6 @@ class KvService(Service):
         super().__init__(driver)
         self._txn_ops_max = txn_ops_max
         self._workers = Workers(1)
-        self._counts_nested = self._release.counts_nested_puts
 
     def methods(self) -> list[Method]:
         """Return the gRPC methods of this service."""
@@ -147,7 +146,8 @@ class KvService(Service):
             record = txn_request(request)
         else:
             record = await self._workers.do(partial(self._decode_large, request))
-        self._engine.check_quota(quota.txn_cost_bytes(record, self._counts_nested))
+        counts_nested = self._engine.rules.counts_nested_puts
+        self._engine.check_quota(quota.txn_cost_bytes(record, counts_nested))
         validation.check_txn(record, self._txn_ops_max)
         result: TxnResult
         range_total = self._engine.store.range_total
@@ -178,7 +178,7 @@ class KvService(Service):
         operations of a txn that another member proposed.
         """
         check = self._engine.authorization.check_operation
-        if self._release.authorizes_txn_put_options:
+        if self._engine.rules.authorizes_txn_put_options:
             if not self._engine.has_peers:
                 return
             # A denial may be due to stale permissions, so check again below, after

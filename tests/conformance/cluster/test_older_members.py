@@ -74,7 +74,6 @@ def test_txn_denied_by_miniet_is_not_applied_by_an_etcd_with_weaker_auth_checks(
         }
         assert client.refusal("Txn", **branches).code == "PERMISSION_DENIED"
         assert not etcd.everything().kvs
-        assert ("start with --emulate=3.4." in new.server.log) == (kind is OLD)
 
 
 @pytest.mark.parametrize("release", ["3.5", "3.7"])

@@ -212,6 +212,9 @@ class Port:
         posting = self.machine.spawn(self._post(message, database))
         posting.add_done_callback(lambda _: database.close())
 
+    def announce(self, follows: str, member_ids: object) -> None:
+        raise AssertionError("simulated members send no headers")
+
     def set_members(self, peers: Mapping[int, tuple[str, ...]]) -> None:
         """Every member can reach every other one, unless a fault is in the way."""
 
