@@ -8,7 +8,7 @@ from pathlib import Path
 from random import Random
 from typing import Self
 
-from miniet.peer import Identity
+from miniet.peer import Identity, PeerRules
 from miniet.raft import (
     ConfChangeType,
     Entry,
@@ -54,6 +54,7 @@ class RaftMember:
         self.entries: list[Entry] = []
         self.snapshots: list[tuple[Message, Path]] = []
         self.received: set[MessageType] = set()
+        self.heard: dict[int, PeerRules] = {}
         self.is_removed_here = False
         self.failure = ""
         self._peers: dict[int, tuple[str, ...]] = {}
@@ -116,8 +117,8 @@ class RaftMember:
         self.snapshots.append((message, database))
         self.step(message)
 
-    def hear(self, member_id: int, rules: object) -> None:
-        pass
+    def hear(self, member_id: int, rules: PeerRules) -> None:
+        self.heard[member_id] = rules
 
     def is_removed(self, member_id: int) -> bool:
         return member_id in self._removed

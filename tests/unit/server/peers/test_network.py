@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from miniet.peer import MessageWriter
+from miniet.peer import MessageWriter, PeerRules
 from miniet.raft import Entry, Message, MessageType, Snapshot
+from miniet.releases import release_of
 from miniet.server.peers.outgoing import QUEUE_MESSAGES_MAX, OutgoingStream
 from tests.support.raft_member import wait_until
 from tests.unit.server.peers.listeners import CLUSTER_ID, Database, Listener, pair
@@ -54,6 +55,19 @@ def test_messages_arrive_in_order_on_streams(tmp_path: Path) -> None:
             (held,) = one.network.statistics().peers
             assert held.queued_count == 0
             assert held.sent_bytes_total > 2 * MIB
+
+    asyncio.run(main())
+
+
+def test_announced_release_arrives_before_the_next_message(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with pair(tmp_path) as (one, two):
+            await streams_stand(one, two)
+            assert two.heard == {1: PeerRules(release_of("3.6.14"), is_fixed=True)}
+            one.network.announce("3.4.9", [2])
+            one.network.send([append(0)])
+            await wait_until(lambda: two.messages)
+            assert two.heard == {1: PeerRules(release_of("3.4.9"), is_fixed=False)}
 
     asyncio.run(main())
 
