@@ -3,9 +3,6 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-OBSERVER_NAME = "miniet-observe"
-"""The member name of `miniet observe`."""
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Alarm:
@@ -71,11 +68,6 @@ class Member:
     def is_silent(self) -> bool:
         """Whether the member did not respond at any endpoint."""
         return self.applied_index is None and not self.is_read_elsewhere
-
-    @property
-    def is_observer(self) -> bool:
-        """Whether the member is a learner that `miniet observe` added."""
-        return self.is_learner and self.name.startswith(OBSERVER_NAME)
 
     @property
     def is_down(self) -> bool:

@@ -63,7 +63,6 @@ RULES = (
     Rule("alarms", health.corrupt, _MEMBER),
     Rule("the other members", health.members_away, _RUNNING),
     Rule("the other members", health.member_behind, _RUNNING),
-    Rule("the other members", health.abandoned_observer, _RUNNING),
     Rule("the quota", storage.quota, _MEMBER),
     Rule("open backups", storage.open_backup, _RUNNING),
     Rule("the memory limit", container.near_limit, _MEMBER),

@@ -28,9 +28,7 @@ _OUTLIER_BYTES = 64 * MIB
 """The page explains why one member uses more memory than another only if the gap is
 large. The highest RSS must exceed the lowest by this many bytes, and must be at least
 `_OUTLIER_RATIO` times the lowest."""
-_OF_CLUSTER = (
-    "no-space", "corrupt", "members-away", "member-behind", "abandoned-observer"
-)  # fmt: skip
+_OF_CLUSTER = ("no-space", "corrupt", "members-away", "member-behind")
 """IDs of findings about the whole cluster, rather than the member reporting them."""
 _SOURCES_SHOWN = 3
 

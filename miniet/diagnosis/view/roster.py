@@ -139,8 +139,6 @@ class Roster:
     def _add_listed(self, seat: Seat, evidence: Evidence) -> None:
         health = evidence.capture.health
         for member in health.members if health else ():
-            if member.is_observer and not member.verified_endpoint:
-                continue
             peer = self._find(member.member_id, seat.cluster_id)
             peer = peer or self._new_seat(member.member_id, member.endpoint)
             peer.name, peer.cluster_id = member.label, seat.cluster_id

@@ -1,8 +1,6 @@
 """A situation for each kind of finding: how one gets there, and what goes on after."""
 
 import os
-import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import dataclass
@@ -14,8 +12,10 @@ from miniet.memory.capture import Capture
 from miniet.pb import rpc_pb2
 from tests.integration.advice.cluster import Cluster
 from tests.integration.advice.dead_patient import DeadPatient
-from tests.integration.advice.patient import MINIET, SERVERS, Patient
+from tests.integration.advice.patient import MINIET, SERVERS, Patient, wait_answering
+from tests.support.binaries import find_binary
 from tests.support.http2 import Wire, call
+from tests.support.real_etcd import RealEtcd
 from tests.support.served import wait_until
 
 MIB = 1 << 20
@@ -221,23 +221,23 @@ def corrupt_leader(patient: Patient) -> Iterator[None]:
 
 
 @contextmanager
-def killed_observer(patient: Patient) -> Iterator[None]:
-    """Kill `miniet observe` after it has joined, and lose its files."""
-    words = [sys.executable, "-m", "miniet", "observe", patient.endpoint, "--yes"]
-    with (
-        TemporaryDirectory() as pod,
-        subprocess.Popen(words, env={**os.environ, "TMPDIR": pod}) as observer,
-        patient.client() as client,
-    ):
+def dead_learner(patient: Patient) -> Iterator[None]:
+    """Kill a learner after it has joined, and lose its files."""
+    with TemporaryDirectory() as folder, patient.client() as client:
+        learner = RealEtcd(f"{folder}/data", binary=find_binary("etcd", patient.kind))
+        client.add_learner(learner.peer_url)
+        peers = f"test={patient.etcds[0].peer_url},learner={learner.peer_url}"
+        learner.flags = (
+            "--name=learner",
+            f"--initial-cluster={peers}",
+            "--initial-cluster-state=existing",
+        )
+        learner.spawn()
         try:
-            wait_until(
-                lambda: any(m.isLearner and m.name for m in client.members()),
-                "it has joined",
-                60.0,
-            )
-            assert not patient.diagnose()
+            wait_answering(learner)
+            wait_until(lambda: all(m.name for m in client.members()), "it has joined")
         finally:
-            observer.kill()
+            learner.kill()
     yield
 
 
@@ -346,7 +346,7 @@ SITUATIONS = (
     ),
     Situation(kind="no-leader", fall=two_away, servers=("3.6",), patient=Cluster),
     Situation(kind="members-away", fall=one_away, servers=("3.6",), patient=Cluster),
-    Situation(kind="abandoned-observer", fall=killed_observer, servers=("3.6",)),
+    Situation(kind="members-away", name="learner", fall=dead_learner, servers=("3.6",)),
     Situation(kind="member-behind", fall=one_behind, servers=("3.6",), patient=Cluster),
     Situation(
         kind="raft-log",

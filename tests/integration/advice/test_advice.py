@@ -15,7 +15,7 @@ from tests.support.served import wait_until
 
 CHANGED = (b"afterwards", b"large0")
 """Keys that clients write again while life goes on."""
-_LONG_SETUP = ("abandoned-observer", "member-behind", "deleted-keys")
+_LONG_SETUP = ("member-behind", "deleted-keys")
 
 
 def _cases() -> Iterator[Any]:

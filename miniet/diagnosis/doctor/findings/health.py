@@ -147,7 +147,7 @@ def members_away(case: Case) -> Finding | None:
         return None
     if not health.members and case.facts.has_peers:
         raise NotKnownError("the member list")
-    silent = _silent([member for member in health.members if not member.is_observer])
+    silent = _silent(health.members)
     down = [member for member in silent if member.is_down]
     unknown = [member for member in _silent(health.voters) if member not in down]
     quorum = len(health.voters) // 2 + 1
@@ -170,7 +170,9 @@ def members_away(case: Case) -> Finding | None:
             f"The state of {_list(unknown)} is unknown: a member that hangs looks the "
             "same as one that this host cannot reach."
         )
-    if spare > 0:
+    if all(member.is_learner for member in suspects):
+        evidence.append("A learner does not vote, so quorum is not affected.")
+    elif spare > 0:
         evidence.append(
             f"The cluster tolerates {counted(spare, 'more member failure')}."
         )
@@ -188,57 +190,12 @@ def members_away(case: Case) -> Finding | None:
     )
 
 
-def abandoned_observer(case: Case) -> Finding | None:
-    """Find a learner that a killed `miniet observe` left in the member list."""
-    if case.health.has_leader is False:
-        return None
-    observers = [
-        member
-        for member in case.health.members
-        if member.is_observer and member.applied_index is None
-        if not member.is_connected
-    ]
-    if not observers:
-        return None
-    is_proven = all(member.is_connected is False for member in observers)
-    state = "is disconnected" if is_proven else "may or may not be running"
-    check = "If `miniet observe` is no longer running, remove its learner:"
-    return Finding(
-        kind="abandoned-observer",
-        severity=Severity.SOON,
-        confidence=Confidence.CERTAIN if is_proven else Confidence.POSSIBLE,
-        title="A learner added by `miniet observe` is still in the member list",
-        evidence=[
-            *(
-                f"Learner {member.member_id:x} ({', '.join(member.peer_urls)}) {state}."
-                for member in observers
-            ),
-            "An abandoned learner can block membership changes and cluster version "
-            "upgrades.",
-            "A killed observer also leaves a copy of all data, including secrets, on "
-            "its host.",
-        ],
-        steps=[
-            *(
-                step
-                for member in observers
-                for step in remedies.remove_member(case, member, precondition=check)
-            ),
-            by_hand(
-                "On the host that ran the observer, delete its directory "
-                "$TMPDIR/miniet-observe-* (TMPDIR defaults to /var/tmp)."
-            ),
-        ],
-        price="A learner does not vote, so removing it does not affect quorum.",
-    )
-
-
 def member_behind(case: Case) -> Finding | None:
     """Find a follower so far behind that the leader sends it the whole database."""
     applied = [
         (member.applied_index, member)
         for member in case.health.members
-        if member.applied_index is not None and not member.is_observer
+        if member.applied_index is not None
     ]
     if len(applied) < 2:
         return None
@@ -375,13 +332,12 @@ def _silent(members: Sequence[Member]) -> list[Member]:
 
 
 def _recover(case: Case, member: Member) -> list[Step]:
-    if member.name or not member.is_learner:
+    if not member.is_learner:
         return [_start(member)]
-    # A learner without a name has never started. `miniet observe` leaves one behind if
-    # it is killed while joining.
+    state = "is down or cut off" if member.name else "was added but never started"
     check = (
-        f"Learner {member.label} ({', '.join(member.peer_urls)}) was added but never "
-        "started. Start it, or remove it if it is not needed:"
+        f"Learner {member.label} ({', '.join(member.peer_urls)}) {state}. Start it, or "
+        "remove it if it is not needed:"
     )
     return remedies.remove_member(case, member, precondition=check)
 

@@ -186,17 +186,12 @@ ROWS = [
         },
     ),
     Row(
-        name="observer that was killed",
+        name="learner away",
         counts=IDLE,
-        kind="abandoned-observer",
+        kind="members-away",
         stake_bytes=None,
-        steps=f"{CTL} member remove 2\nOn the host that ran the observer, delete its "
-        "directory $TMPDIR/miniet-observe-* (TMPDIR defaults to /var/tmp).",
-        rest={
-            "health": health(
-                ONE, replace(TWO_AWAY, name="miniet-observe", is_learner=True)
-            )
-        },
+        steps=f"{CTL} member remove 2",
+        rest={"health": health(ONE, replace(TWO_AWAY, is_learner=True))},
     ),
     Row(
         name="two members of three away",
