@@ -11,6 +11,7 @@ from miniet.diagnosis.doctor.thresholds import (
     RECENT_S,
 )
 from miniet.diagnosis.evidence.endpoint.etcd_counts import ASSUMED_KEY_BYTES
+from miniet.diagnosis.evidence.etcd_flags import parse_flag
 from miniet.diagnosis.evidence.metrics import STARTED, MetricSample
 from miniet.diagnosis.evidence.model import Cgroup, Evidence
 from miniet.diagnosis.evidence.traffic import Traffic
@@ -296,7 +297,7 @@ class MemberFacts(Traffic):
     def lockable_bytes(self) -> int:
         """The bytes of the database that --memory-mlock locks at startup."""
         names = ("memory-mlock", "experimental-memory-mlock")
-        is_set = any(self.setting(name) in ("true", "1") for name in names)
+        is_set = any(parse_flag(name, self.setting(name)) for name in names)
         return is_set * self.counts.backend_size_bytes
 
     @property

@@ -13,12 +13,11 @@ from dataclasses import replace
 from miniet.common.commands import flag_variable, join, quote
 from miniet.diagnosis.doctor.finding import How, Step, by_hand
 from miniet.diagnosis.evidence.model import Configuration, Context, Distribution, Form
+from miniet.server.settings.flag import KEYS_IN_FILE
 
 Settings = Mapping[str, int | str]
 """Values by flag name (`snapshot-count`) or Go runtime variable (`GOGC`)."""
 
-_OLD_CATCH_UP = "experimental-snapshot-catchup-entries"
-_NAMES_IN_FILE = {_OLD_CATCH_UP: "experimental-snapshot-catch-up-entries"}
 _NOT_RELATIVE = re.compile(r"[/\\$%{]|[A-Za-z]:")
 """The start of an absolute path, or of a variable that is filled in at startup."""
 _UNKNOWN_FORM = (
@@ -103,7 +102,7 @@ def _rancher_steps(distribution: Distribution, settings: Settings) -> list[Step]
     lines: dict[str, list[str]] = {}
     for name, value in settings.items():
         key = "etcd-extra-env" if name.isupper() else "etcd-arg"
-        lines.setdefault(key, []).append(f"{_NAMES_IN_FILE.get(name, name)}={value}")
+        lines.setdefault(key, []).append(f"{KEYS_IN_FILE.get(name, name)}={value}")
     steps = []
     if distribution is Distribution.K3S and (
         variables := lines.pop("etcd-extra-env", [])
@@ -190,7 +189,7 @@ def _config_file(configuration: Configuration) -> str:
 def _step(configuration: Configuration, form: Form | None, settings: Settings) -> Step:
     if form is Form.CONFIG_FILE:
         text = "\n".join(
-            f"{_NAMES_IN_FILE.get(name, name)}: "
+            f"{KEYS_IN_FILE.get(name, name)}: "
             f"{value if value in ('true', 'false') else json.dumps(value)}"
             for name, value in settings.items()
         )

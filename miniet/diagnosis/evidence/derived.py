@@ -14,10 +14,10 @@ from miniet.diagnosis.evidence.endpoint.etcd_server import EtcdView
 from miniet.diagnosis.evidence.endpoint.go_heap import go_memory
 from miniet.diagnosis.evidence.endpoint.health import parse_alarms
 from miniet.diagnosis.evidence.errors import EvidenceError
-from miniet.diagnosis.evidence.etcd_flags import Settings
+from miniet.diagnosis.evidence.etcd_flags import TUNING, Settings
 from miniet.diagnosis.evidence.logfiles.events import ALARM_EVENTS
 from miniet.diagnosis.evidence.metrics import Metrics, split_series
-from miniet.diagnosis.evidence.model import Evidence, MemberStatus
+from miniet.diagnosis.evidence.model import Evidence, Form, MemberStatus
 from miniet.diagnosis.evidence.series import ALARM, ALARMS, member_id_of
 from miniet.memory.capture import Capture, Source
 from miniet.memory.health import Alarm, Health
@@ -57,6 +57,8 @@ def with_capture(evidence: Evidence, captures: Sequence[Capture]) -> Evidence:
             f"The etcd version is unknown; assuming {release.line}. Pass a full "
             "/metrics scrape, which includes the version."
         )
+    elif release.is_known and evidence.metric("miniet_memory_items") is None:
+        evidence = _without_unknown_flags(evidence, release)
     derived = _derive(evidence, release)
     if live is None and stored and not (derived.process or derived.go):
         capture = replace(stored, flags=derived.flags, profile=release.name)
@@ -81,6 +83,24 @@ def with_capture(evidence: Evidence, captures: Sequence[Capture]) -> Evidence:
         health = replace(stored.health, has_leader=has_leader, members=())
         capture = replace(capture, health=health)
     return replace(evidence, capture=capture)
+
+
+def _without_unknown_flags(evidence: Evidence, release: Release) -> Evidence:
+    """Drop the tuning flags that `release` lacks: etcd rejects or ignores them."""
+    given = evidence.configuration
+    notes = {
+        name: f"{each.origin}: {name} was not read, because etcd {release.name} has no "
+        "such flag."
+        for name, each in given.settings.items()
+        if name in TUNING
+        and each.form is not Form.REPORTED
+        and not release.has_flag(name)
+    }
+    settings = {
+        name: each for name, each in given.settings.items() if name not in notes
+    }
+    evidence = replace(evidence, configuration=replace(given, settings=settings))
+    return evidence.with_notes(*notes.values())
 
 
 def _best_counts(

@@ -20,23 +20,27 @@ from typing import Any, Self
 from miniet.client.endpoint import DEFAULT_PORT, Endpoint
 from miniet.diagnosis.evidence.metrics import Metrics
 from miniet.diagnosis.evidence.model import Configuration, Form, Setting
-from miniet.memory.go_numbers import go_integer
-from miniet.releases import CATCHUP_ENTRIES, QUOTA_BYTES, Release
+from miniet.memory.predict.go_model import parse_go_limit
+from miniet.releases import CATCHUP_ENTRIES, Release
+from miniet.server.settings.command_line import FLAG_OF_NAME, KINDS
+from miniet.server.settings.durations import COMPACTION_MODES, parse_retention
+from miniet.server.settings.flag import DURATION, KEYS_IN_FILE
 
 CATCH_UP = "snapshot-catchup-entries"
 """Name of this flag in a capture, for all releases."""
-_BATCH_INTERVAL = "100ms"
+_MODE, _RETENTION = "auto-compaction-mode", "auto-compaction-retention"
 _DEFAULTS = {
-    "quota-backend-bytes": str(QUOTA_BYTES),
-    "auto-compaction-mode": "periodic",
-    "auto-compaction-retention": "0",
-    "backend-batch-interval": _BATCH_INTERVAL,
-    "backend-batch-limit": "10000",
+    name: FLAG_OF_NAME[name].default_text
+    for name in (
+        "quota-backend-bytes",
+        _MODE,
+        _RETENTION,
+        "backend-batch-interval",
+        "backend-batch-limit",
+    )
 }
 """Defaults that are the same in all releases."""
 _OLD_CATCH_UP = "experimental-snapshot-catchup-entries"
-_OLD_CATCH_UP_IN_FILE = "experimental-snapshot-catch-up-entries"
-"""The spelling of `_OLD_CATCH_UP` in a configuration file."""
 GO_VARIABLES = {"GOGC": "100", "GOMEMLIMIT": "off", "GODEBUG": ""}
 """Variables that Go's runtime reads, and their defaults."""
 TUNING = frozenset({*_DEFAULTS, "snapshot-count", CATCH_UP, _OLD_CATCH_UP})
@@ -53,13 +57,6 @@ KEPT = TUNING | {
 DISTINCTIVE = KEPT - {"name", "data-dir", "wal-dir", "enable-pprof", "auth-token"}
 """The flags in `KEPT` that other programs do not have, and that therefore identify
 etcd."""
-KEPT_IN_FILES = frozenset({_OLD_CATCH_UP_IN_FILE})
-"""Flags in `KEPT` that a configuration file spells differently, in that spelling."""
-_GRAMMARS = {
-    "GOGC": r"off|-?\d+",
-    "GOMEMLIMIT": r"off|\d+(?:B|[KMGT]iB)?",
-    "auto-compaction-mode": "periodic|revision",
-}
 _OFF = 1 << 62
 """Values from here up mean `off`. Go's metrics report a disabled GOGC or GOMEMLIMIT as
 2^63 - 1 or more."""
@@ -81,6 +78,9 @@ class Settings:
     passed."""
     embedded_in: str = ""
     """Name of the program that embeds etcd; empty for etcd itself."""
+    invalid: Sequence[str] = ()
+    """Flags in `KEPT` that are not in `values`, because etcd would reject the type of
+    their value in a configuration file."""
 
     @classmethod
     def read(
@@ -126,16 +126,20 @@ class Settings:
 
     @classmethod
     def of_document(cls, document: Mapping[Any, Any]) -> Self:
-        """Read a parsed configuration file."""
-        values = {
-            str(name): str(value).lower() if isinstance(value, bool) else str(value)
-            for name, value in document.items()
-            if isinstance(value, str | int | float)
-        }
-        values.pop(_OLD_CATCH_UP, None)
-        if _OLD_CATCH_UP_IN_FILE in values:
-            values[_OLD_CATCH_UP] = values[_OLD_CATCH_UP_IN_FILE]
-        return cls(values, True, dict.fromkeys(values, Form.CONFIG_FILE))
+        """Read the flags in `KEPT` from a parsed configuration file."""
+        # Imported here for the same reason as in `of_file`.
+        from miniet.server.settings.config_file import flag_text
+
+        values, invalid = {}, []
+        for name in sorted(KEPT):
+            value = document.get(KEYS_IN_FILE.get(name, name))
+            try:
+                if value is not None:
+                    values[name] = flag_text(name, KINDS[name], value)
+            except ValueError:
+                invalid.append(name)
+        forms = dict.fromkeys(values, Form.CONFIG_FILE)
+        return cls(values, TUNING.isdisjoint(invalid), forms, invalid=invalid)
 
     @classmethod
     def of_configuration(cls, configuration: Configuration) -> Self:
@@ -206,18 +210,18 @@ def flags_in_force(settings: Settings, release: Release) -> dict[str, str]:
         )
     flags = dict(defaults) if settings.is_whole else {}
     for name, known in names.items():
-        value = _plain(settings.values.get(name, ""), defaults[known])
+        value = _in_force(name, settings.values.get(name, ""), defaults[known])
         if value is not None:
             flags[known] = value
     if lacks_compaction_mode(settings, release):
-        flags["auto-compaction-retention"] = "0"
+        flags[_RETENTION] = "0"
     return flags
 
 
 def lacks_compaction_mode(settings: Settings, release: Release) -> bool:
     """Return whether a config file sets a retention, but no mode to make it work."""
-    is_in_file = settings.forms.get("auto-compaction-retention") is Form.CONFIG_FILE
-    is_omitted = settings.is_whole and not settings.values.get("auto-compaction-mode")
+    is_in_file = settings.forms.get(_RETENTION) is Form.CONFIG_FILE
+    is_omitted = settings.is_whole and not settings.values.get(_MODE)
     return is_in_file and is_omitted and not release.has_default_mode_in_file
 
 
@@ -257,37 +261,52 @@ def _from_command_line(words: Sequence[str]) -> Iterator[tuple[str, str]]:
             yield name, value if equals else "true" if is_switch else after
 
 
-def is_valid(name: str, value: str) -> bool:
-    """Return False for a size, count or mode that etcd or Go would not accept."""
-    if name in KEPT and name.endswith(("-count", "-entries", "-bytes", "-limit")):
-        return not value or go_integer(value) is not None
-    return not value or bool(re.fullmatch(_GRAMMARS.get(name, "(?s).*"), value))
+def is_valid(name: str, text: str) -> bool:
+    """Return False if etcd or Go would reject this value of a recorded setting."""
+    if name == "GOGC":
+        return bool(re.fullmatch(r"off|[-+]?[0-9]+", text))
+    if name == "GOMEMLIMIT":
+        return text == "off" or parse_go_limit(text) is not None
+    return name not in KEPT or parse_flag(name, text) is not None
 
 
-def effective(name: str, value: str) -> str:
-    """Normalize a flag's value, so that two spellings compare equal."""
-    if name == "auto-compaction-retention":  # etcd logs both 1 and 1h as 1h0m0s
-        value = _plain(value, "0") or ""
-        return re.sub(r"(?<=[hm])(0m)?0s$|ns$", "", value).removesuffix("h")
-    return _plain(value, _DEFAULTS.get(name, "")) or ""
+def parse_flag(name: str, text: str, mode: str = "periodic") -> Any:
+    """Parse a flag's value as the server does; None if etcd would not start with it.
+
+    Args:
+        mode: selects the unit of a retention, as for `parse_retention`.
+    """
+    if name == _MODE:
+        return text if text in ("", *COMPACTION_MODES) else None
+    try:
+        if name == _RETENTION:
+            return parse_retention(mode, text)
+        return KINDS[name].parse(text)
+    except ValueError:
+        return None
 
 
-def _plain(text: str, default: str) -> str | None:
+def is_same_value(name: str, one: str, other: str) -> bool:
+    """Return whether two spellings of a setting have the same effect."""
+    if name == _RETENTION:  # etcd logs 1 hour as 1h0m0s, and 1000 revisions as 1µs
+        return any(
+            parse_flag(name, one, mode) == parse_flag(name, other, mode)
+            for mode in COMPACTION_MODES
+        )
+    if one == other or name not in TUNING:
+        return one == other
+    default = _DEFAULTS.get(name, "0")
+    return _in_force(name, one, default) == _in_force(name, other, default)
+
+
+def _in_force(name: str, text: str, default: str) -> str | None:
     """Return the effective value of a flag: 0 means the default, 0x10 means 16.
 
     Return None if the flag is not set, or if etcd would not start with the value.
     """
-    if default == _BATCH_INTERVAL:
-        # A number without a unit, as in configuration files, means nanoseconds.
-        number = go_integer(text.removesuffix("s"))
-        if number == 0:
-            return default
-        text = text if not text.isdecimal() else f"{int(text) / 1e6:g}ms"
-    # This is auto-compaction-retention, the only flag whose default is 0. For it, 0h
-    # and 0m0s also mean 0.
-    if default == "0":
-        return default if re.fullmatch("0[0.hms]*", text) else text or None
-    if default.isdecimal():
-        number = go_integer(text)
-        return None if number is None else str(number or default)
-    return text or None
+    value = parse_flag(name, text) if text else None
+    if not value:
+        return None if value is None else default
+    if KINDS[name] is DURATION:
+        return f"{1000 * value:.12g}ms"
+    return text if name == _RETENTION else str(value)

@@ -8,7 +8,7 @@ from miniet.common.commands import flag_variable
 from miniet.common.units import MIB, size
 from miniet.diagnosis.evidence.deployment import of_process
 from miniet.diagnosis.evidence.derived import with_capture
-from miniet.diagnosis.evidence.etcd_flags import GO_VARIABLES, TUNING, effective
+from miniet.diagnosis.evidence.etcd_flags import GO_VARIABLES, TUNING, is_same_value
 from miniet.diagnosis.evidence.key_sizes import NOT_SCANNED, PARTLY_SCANNED
 from miniet.diagnosis.evidence.logfiles.events import joined
 from miniet.diagnosis.evidence.metrics import STARTED, MetricSample
@@ -267,7 +267,7 @@ def _configuration(ranked: Sequence[Evidence], notes: list[str]) -> Configuratio
             old = settings.get(name)
             if old is None and not (is_settled and name in TUNING):
                 settings[name] = new
-            elif old and effective(name, old.value) == effective(name, new.value):
+            elif old and is_same_value(name, old.value, new.value):
                 settings[name] = new if old.form is Form.REPORTED else old
             elif name in TUNING and part.log is None:
                 used = f"{old.value} from {old.origin}" if old else "the default"

@@ -9,7 +9,7 @@ from miniet.releases import Release, release_of
 from miniet.server.errors import ConfigError
 from miniet.server.settings import identity
 from miniet.server.settings.by_release import feature_gates
-from miniet.server.settings.durations import NS_PER_S, parse_retention
+from miniet.server.settings.durations import COMPACTION_MODES, NS_PER_S, parse_retention
 from miniet.server.settings.flag import ORIGINS, TEXT, URLS, Flag, Implied, Kind
 from miniet.server.settings.flags import Settings
 from miniet.server.settings.tls_options import check_versions, openssl_suites
@@ -219,7 +219,7 @@ class Config(Settings):
         if "default" in self.log_targets and len(self.log_targets) > 1:
             raise ConfigError('multi logoutput for "default" is not supported yet')
         mode, retention = self.auto_compaction_mode, self.auto_compaction_retention
-        if mode not in ("periodic", "revision"):
+        if mode not in COMPACTION_MODES:
             raise ConfigError(f'unknown auto-compaction-mode "{mode}"')
         try:
             parse_retention(mode, retention)

@@ -14,7 +14,16 @@ from typing import Any
 
 from miniet.common.yaml_loader import load_config
 from miniet.server.errors import ConfigError
-from miniet.server.settings.flag import BOOL, DURATION, INT, UINT, UINT32, Kind, choice
+from miniet.server.settings.flag import (
+    BOOL,
+    DURATION,
+    INT,
+    KEYS_IN_FILE,
+    UINT,
+    UINT32,
+    Kind,
+    choice,
+)
 from miniet.server.settings.tls_options import VERSIONS
 
 _TLS = (
@@ -52,9 +61,7 @@ _ONLY_FLAGS = {"client-crl-file", "config-file"}.union(
 )
 """Flags that etcd does not accept as top-level keys of a config file."""
 
-_OTHER_NAMES = {
-    "experimental-snapshot-catch-up-entries": "experimental-snapshot-catchup-entries"
-}
+_OTHER_NAMES = {key: name for name, key in KEYS_IN_FILE.items()}
 
 _EXPONENT = re.compile(r"[-+]?[0-9]+(\.[0-9]*)?[eE][-+]?[0-9]+")
 
@@ -99,7 +106,7 @@ def read_file(
             warnings.append(f"{path}: unknown key {key} is ignored")
         elif value is not None and value != "":
             try:
-                text = _text(name, kinds[name], value)
+                text = flag_text(name, kinds[name], value)
             except ValueError as error:
                 raise ConfigError(f"{path}: {key} must be {error}") from None
             if problem := _problem(name, kinds[name], text):
@@ -160,7 +167,7 @@ def _entries(document: Mapping[Any, Any]) -> Iterator[tuple[str, str, Any]]:
             raise ConfigError(f"{key} must be a map of settings")
 
 
-def _text(name: str, kind: Kind, value: object) -> str:
+def flag_text(name: str, kind: Kind, value: object) -> str:
     """Convert a YAML value to its command-line text.
 
     Raises:

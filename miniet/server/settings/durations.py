@@ -3,6 +3,7 @@
 import re
 
 NS_PER_S = 1_000_000_000
+COMPACTION_MODES = ("periodic", "revision")
 
 _UNIT_NS = {
     "ns": 1,

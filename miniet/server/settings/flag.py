@@ -4,9 +4,15 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
+from miniet.memory.go_numbers import go_integer
 from miniet.releases import CURRENT, can_emulate
 from miniet.server.settings.durations import NS_PER_S, parse_duration_ns
 from miniet.server.settings.urls import parse_url, parse_urls
+
+KEYS_IN_FILE = {
+    "experimental-snapshot-catchup-entries": "experimental-snapshot-catch-up-entries"
+}
+"""The flags that a config file spells differently, and their keys in the file."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,11 +150,8 @@ def _parse_seconds(text: str) -> float:
 
 def _integer(metavar: str, lowest: int, highest: int) -> Kind:
     def parse(text: str) -> int:
-        try:
-            number = int(text, 0)  # the prefix selects the base, as in Go's flags
-        except ValueError:
-            raise ValueError("parse error") from None
-        if number < 0 <= lowest:
+        number = go_integer(text)
+        if number is None or (lowest == 0 and text[0] in "+-"):
             raise ValueError("parse error")
         if not lowest <= number <= highest:
             raise ValueError("value out of range")

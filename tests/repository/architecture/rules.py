@@ -43,8 +43,10 @@ MAY_IMPORT: dict[str, set[str]] = {
     "memory.datadir": {"backend", "engine", "memory", "mvcc", "raft", "wal"},
     "memory.inspection": COMPONENTS | MODEL | {"memory.datadir"},
     "diagnosis": set(),
-    "diagnosis.evidence": MODEL | {"backend", "client", "memory.datadir", "pb", "wal"},
-    "diagnosis.doctor": MODEL | {"client.credentials", "diagnosis.evidence"},
+    "diagnosis.evidence": MODEL
+    | {"backend", "client", "memory.datadir", "pb", "server.settings", "wal"},
+    "diagnosis.doctor": MODEL
+    | {"client.credentials", "diagnosis.evidence", "server.settings"},
     "diagnosis.report": MODEL
     | {"diagnosis.doctor", "diagnosis.evidence", "memory.inspection.model"},
     "diagnosis.view": {"diagnosis.doctor", "diagnosis.evidence", "diagnosis.report"},

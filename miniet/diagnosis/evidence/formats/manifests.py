@@ -46,7 +46,9 @@ _HELM_UNREAD = (
 
 
 def load_yaml(text: str) -> list[Any]:
-    """Parse a text's YAML documents, with scalars as strings; empty if not YAML.
+    """Parse a text's YAML documents; empty if not YAML.
+
+    Scalars are strings, except in etcd's config file.
 
     Raises:
         ValueError: the text is a manifest or configuration file, but cannot be read.
@@ -66,13 +68,20 @@ def load_yaml(text: str) -> list[Any]:
         )
     try:
         lines = "\n".join(map(str.rstrip, text.expandtabs(2).splitlines()))
-        return list(yaml.load_all(lines, StringLoader))
+        documents = list(yaml.load_all(lines, StringLoader))
+        # In its own config file, etcd accepts a value only if it has the right type.
+        is_typed = any(map(_is_config_file, documents))
+        return list(yaml.safe_load_all(lines)) if is_typed else documents
     except yaml.YAMLError as error:
         if FLAG_LINE.search(text) and "containers:" not in text:
             return []  # an excerpt of a manifest: `parse_commands` reads its flags
         mark = getattr(error, "problem_mark", None)
         where = f" at line {mark.line + 1}" if mark else ""
         raise ValueError(f"invalid YAML{where}") from None
+
+
+def _is_config_file(document: Any) -> bool:
+    return isinstance(document, dict) and not DISTINCTIVE.isdisjoint(document)
 
 
 def parse_manifest(
@@ -84,7 +93,7 @@ def parse_manifest(
         is_named: the user passed this file, so Helm values that name no chart are
             assumed to be etcd's.
     """
-    if isinstance(document, dict) and document.keys() & DISTINCTIVE:
+    if _is_config_file(document):
         settings = replace(Settings.of_document(document), config_file=name)
         return [settings_part(name, settings)]
     parts = _helm(document, name, is_named=is_named)

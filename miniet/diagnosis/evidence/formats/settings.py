@@ -79,6 +79,7 @@ def settings_part(
         for key, value in {**settings.values, **runtime}.items()
         if _PLACEHOLDER.search(value) or not is_valid(key, value)
     ]
+    unknown += settings.invalid
     notes = [f"{name}: the settings from {key} were not read." for key in unread]
     settings = replace(
         settings,

@@ -19,13 +19,14 @@ from importlib.resources import files
 from pathlib import PurePosixPath
 
 from miniet.client.errors import ClientError
-from miniet.diagnosis.evidence.etcd_flags import GO_VARIABLES, KEPT, KEPT_IN_FILES
+from miniet.diagnosis.evidence.etcd_flags import GO_VARIABLES, KEPT
 from miniet.diagnosis.evidence.logfiles import digest
 from miniet.diagnosis.evidence.logfiles.slow_requests import REQUEST_FIELDS
 from miniet.diagnosis.evidence.model import Context, Evidence, Identity, Kind
 from miniet.diagnosis.evidence.node.etcd_process import POD_VARIABLE, EtcdProcess
 from miniet.diagnosis.evidence.node.host import read_facts
 from miniet.memory.process import parse_process
+from miniet.server.settings.flag import KEYS_IN_FILE
 
 _FORMAT, _VERSION = "miniet host copy ", "1"
 
@@ -34,7 +35,7 @@ def collector_script() -> str:
     """Return the script, filled in with the settings and log fields to copy."""
     script = files(__package__).joinpath("collector.sh").read_text()
     lists = {
-        "FLAGS": sorted({*KEPT, *KEPT_IN_FILES, "config-file"}),
+        "FLAGS": sorted({*KEPT, *KEYS_IN_FILE.values(), "config-file"}),
         "VARIABLES": [*GO_VARIABLES, POD_VARIABLE],
         "MESSAGES": digest.MESSAGES,
         "TEXT_MESSAGES": [digest.TEXT_EVENT.pattern, digest.TEXT_STARTUP.pattern],
