@@ -16,11 +16,13 @@ from miniet.diagnosis.doctor.thresholds import (
     ROOMY_SHARE,
     WASTE_BYTES_MIN,
 )
+from miniet.diagnosis.evidence.etcd_flags import parse_flag
 from miniet.diagnosis.evidence.metrics import STARTED
 from miniet.memory.go_numbers import go_integer
 from miniet.memory.predict.calibration import BATCH_OPERATIONS, FORCED_COLLECTION_S
 from miniet.memory.predict.planned_member import pair_bytes
 from miniet.releases import QUOTA_BYTES
+from miniet.server.settings.durations import NS_PER_S
 
 HOUR_S = 3600
 APISERVER_INTERVAL_S = 300
@@ -68,16 +70,17 @@ def retention_s(case: Case) -> float | None:
 def chosen_retention_s(case: Case) -> float:
     """Return --auto-compaction-retention in seconds; 0 if unset or a revision count."""
     text = case.facts.setting("auto-compaction-retention")
-    with suppress(ValueError):
-        return 0 if revision_count(case) else parse_seconds(text, HOUR_S)
-    return 0
+    length_ns: int = parse_flag("auto-compaction-retention", text) or 0
+    return 0 if revision_count(case) else length_ns / NS_PER_S
 
 
 def revision_count(case: Case) -> int:
     """Return the number of revisions that etcd keeps in revision mode; otherwise 0."""
     text = case.facts.setting("auto-compaction-retention")
     is_count = case.facts.setting("auto-compaction-mode") == "revision"
-    return int(text) if is_count and text.isdecimal() else 0
+    count: int = parse_flag("auto-compaction-retention", text, "revision") or 0
+    # etcd logs a count as nanoseconds, such as 1µs. Seconds are a mistake.
+    return count if is_count and (text.isdecimal() or count < NS_PER_S) else 0
 
 
 def advised_retention_s(case: Case, findings: Sequence[Finding]) -> float | None:

@@ -7,6 +7,7 @@ from miniet.common.units import MIB
 from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.doctor.remedies import regular_compaction
+from miniet.diagnosis.doctor.retention import chosen_retention_s, revision_count
 from miniet.diagnosis.evidence import collect
 from tests.unit.diagnosis.doctor.members import (
     configured,
@@ -58,6 +59,7 @@ def test_flag_value_resolves_to_the_value_etcd_uses(tmp_path, name, given, meant
         ("GOMEMLIMIT", "0", "go_limit_bytes", 0),
         ("GOMEMLIMIT", "off", "go_limit_bytes", None),
         ("memory-mlock", "0", "lockable_bytes", 0),
+        ("memory-mlock", "True", "lockable_bytes", 2 * MIB),
         ("max-request-bytes", "0", "request_bytes_max", 1536 << 10),
     ],
 )
@@ -140,3 +142,37 @@ def test_config_file_does_not_override_flags_unless_etcd_was_started_with_it(tmp
     evidence = collected(tmp_path, SCRAPE, *sources)
     assert Facts(evidence).snapshot_count == 7
     assert "no effect" not in " ".join(evidence.notes)
+
+
+def test_flag_that_the_release_lacks_is_not_read(tmp_path):
+    scrape = SCRAPE.replace("3.6.14", "3.5.33")
+    evidence = collected(tmp_path, scrape, "snapshot-catchup-entries: 100\n")
+    assert Facts(evidence).catch_up_count == 5000
+    assert "etcd 3.5.33 has no such flag" in " ".join(evidence.notes)
+
+
+@pytest.mark.parametrize(
+    ("given", "logged", "differs"),
+    [("1", "1h0m0s", False), ("1000", "1µs", False), ("1", "2h0m0s", True)],
+)
+def test_retention_is_compared_with_the_log_by_value(tmp_path, given, logged, differs):
+    fields = {"etcd-version": "3.6.14", "auto-compaction-retention": logged}
+    log = line("starting an etcd server", 2, **fields)
+    evidence = collected(tmp_path, log, f"etcd --auto-compaction-retention={given}")
+    assert ("another source differs" in " ".join(evidence.notes)) == differs
+
+
+@pytest.mark.parametrize(
+    ("mode", "given", "seconds", "revisions"),
+    [
+        ("periodic", "+1h30m", 5400, 0),
+        ("periodic", "1d", 0, 0),
+        ("revision", "1µs", 0, 1000),
+        ("revision", "1h", 3600, 0),
+    ],
+)
+def test_retention_is_parsed_as_etcd_parses_it(mode, given, seconds, revisions):
+    flags = {"auto-compaction-mode": mode, "auto-compaction-retention": given}
+    evidence = configured(scraped(), flags)
+    case = Case(capture=evidence.capture, collected=evidence)
+    assert (chosen_retention_s(case), revision_count(case)) == (seconds, revisions)
