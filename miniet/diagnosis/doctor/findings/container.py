@@ -44,7 +44,10 @@ def highest_bytes(case: Case) -> int:
     """Return the most unreclaimable memory that this process is known to have had."""
     # Subtract mapped pages, which the kernel reclaims before an OOM kill.
     mapped = case.facts.counts.backend_size_bytes + case.release.program_bytes
-    return max((case.ledger.peak_bytes or 0) - mapped, unreclaimable_bytes(case))
+    peak, go = (case.ledger.peak_bytes or 0) - mapped, case.capture.go
+    if go and case.facts.defragment_count:  # the mapped backend may have been larger
+        peak = min(peak, case.facts.heap_peak_bytes + go.stack_in_use_bytes)
+    return max(peak, unreclaimable_bytes(case))
 
 
 def killed_bytes(case: Case) -> int:
