@@ -22,6 +22,30 @@ class DataHash:
     revision: int
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RevisionSample:
+    """The revision that a member had at some raft index within a range."""
+
+    member: str
+    """The member's name, or else its ID in hexadecimal."""
+    revision: int
+    first_index: int
+    last_index: int
+    is_proven: bool = True
+    """False for a single Status response. etcd reads its revision before its applied
+    index, so the revision can be older than `first_index`."""
+
+    def is_ahead_of(self, other: "RevisionSample") -> bool:
+        """Return whether the revision exceeds `other`'s by more than lag can explain.
+
+        Members with the same data have the same revision at each raft index, and an
+        entry raises the revision by at most one.
+        """
+        entries = self.last_index - other.first_index
+        is_comparable = other.is_proven or entries == 0
+        return is_comparable and self.revision - other.revision > max(0, entries)
+
+
 @dataclass(frozen=True, slots=True)
 class Backend:
     """The size of a member's backend, and its quota."""
@@ -63,6 +87,8 @@ class Member:
     active."""
     is_read_elsewhere: bool = False
     """Whether the member responded at an endpoint that it does not advertise."""
+    revisions: Sequence[RevisionSample] = ()
+    """Empty for the only member of a cluster, and for etcd 3.3."""
 
     @property
     def is_silent(self) -> bool:

@@ -57,10 +57,11 @@ _MEMBER = (Source.SERVER, Source.DIRECTORY)
 RULES = (
     Rule("damage", files.damage, _DEAD),
     Rule("alarms", files.saved_alarm, (Source.SNAPSHOT,)),
-    # A missing leader ranks first, because no alarm can be cleared without one.
+    Rule("the other members", health.diverged, _MEMBER),
+    # A missing leader ranks before the alarms, which cannot be cleared without one.
     Rule("the leader", health.no_leader, _RUNNING),
-    Rule("alarms", health.no_space, _MEMBER),
     Rule("alarms", health.corrupt, _MEMBER),
+    Rule("alarms", health.no_space, _MEMBER),
     Rule("the other members", health.members_away, _RUNNING),
     Rule("the other members", health.member_behind, _RUNNING),
     Rule("the quota", storage.quota, _MEMBER),
@@ -200,6 +201,7 @@ def diagnose(
     case = period.present
     findings, not_judged = _run_rules(case)
     findings = list(_without_repeats(sorted(over_time(period, findings), key=_rank)))
+    findings = health.unless_corrupt(findings)
     advice = advise(period, findings, listing_clients)
     findings = sorted(advice.findings, key=_rank)
     key_notes = list(_key_notes(case, findings))
@@ -208,7 +210,8 @@ def diagnose(
     notes = [*dict.fromkeys(notes), *period.notes(), *evidence.notes]
     has_log_finding = any(finding.kind == "raft-log" for finding in findings)
     forecast = "" if has_log_finding else filling_note(case)
-    notes = list(filter(None, [forecast, growth_note(case, findings), *notes]))
+    growth = "" if health.is_corrupt(findings) else growth_note(case, findings)
+    notes = list(filter(None, [forecast, growth, *notes]))
     if reason := advice.withheld:
         notes.insert(0, withheld_note(reason, findings))
     if (limit := case.ledger.limit_bytes) and advice.leaves_open(limit):
@@ -313,8 +316,8 @@ def _context(case: Case, findings: Sequence[Finding]) -> Iterator[str]:
             "etcdctl's maintenance and membership commands need the root role. If "
             "your etcd user lacks it, run them as a user that has it."
         )
-    scrapes, health = case.evidence.metrics, case.capture.health
-    if scrapes and not (health and health.members):
+    scrapes, cluster = case.evidence.metrics, case.capture.health
+    if scrapes and not (cluster and cluster.members):
         peers = scrapes[-1].by_label("etcd_network_active_peers", "Remote")
         if lost := sorted(peer for peer, is_active in peers.items() if not is_active):
             yield (
@@ -328,7 +331,11 @@ def _context(case: Case, findings: Sequence[Finding]) -> Iterator[str]:
             "the whole program, and etcd's flags are set through its configuration."
         )
     has_commands = any("etcdctl " in finding.command for finding in findings)
-    if context.distribution is Distribution.TALOS and has_commands:
+    if (
+        context.distribution is Distribution.TALOS
+        and has_commands
+        and not health.is_corrupt(findings)
+    ):
         yield (
             "Without etcd's client certificates, use `talosctl --nodes NODE etcd` with "
             "`snapshot`, `defrag` and `alarm disarm`, and leave compaction to "

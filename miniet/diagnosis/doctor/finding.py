@@ -11,7 +11,7 @@ class Severity(IntEnum):
     """How urgent a finding is, the most urgent first."""
 
     STOPPED = 0
-    """The server rejects requests."""
+    """The server rejects requests, or may return wrong data."""
     SOON = 1
     """The server will soon reject requests, or would after one more failure."""
     COSTS = 2

@@ -16,7 +16,7 @@ from miniet.diagnosis.evidence.metrics import MetricSample
 from miniet.memory import records
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
-from miniet.memory.health import Alarm
+from miniet.memory.health import Alarm, RevisionSample
 from miniet.memory.prefix_table import PrefixTable
 
 FORMAT = "miniet evidence"
@@ -543,6 +543,9 @@ class Evidence:
     context: Context = Context()
     notes: Sequence[str] = ()
     """Sentences for the user about what was skipped or assumed."""
+    revisions: Sequence[RevisionSample] = ()
+    """The revisions of the cluster's members, from all their endpoints or from a saved
+    status list. If empty, only `Capture.health` may have some."""
 
     @classmethod
     def part(cls, kind: Kind, name: str, time_s: float | None = None) -> Self:

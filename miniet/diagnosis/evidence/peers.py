@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from miniet.diagnosis.evidence.model import Evidence
+from miniet.memory.health import RevisionSample
 
 
 def with_peers(member: Evidence, members: Sequence[Evidence]) -> Evidence:
@@ -41,3 +42,18 @@ def with_peers(member: Evidence, members: Sequence[Evidence]) -> Evidence:
         identity=replace(who, name=who.name or names.get(who.member_id or 0, "")),
         capture=replace(member.capture, health=replace(health, members=marked)),
     )
+
+
+def with_revisions(member: Evidence, members: Sequence[Evidence]) -> Evidence:
+    """Add the revisions that were sampled through any endpoint of a member's cluster.
+
+    All members then agree on whether their data has diverged.
+    """
+    who, samples = member.identity, list[RevisionSample]()
+    for each in members:
+        health = each.capture.health
+        listed = health.members if health and each.endpoint else ()
+        is_peer = who.member_id in {peer.member_id for peer in listed}
+        if is_peer and who.cluster_id in (None, each.identity.cluster_id):
+            samples += (sample for peer in listed for sample in peer.revisions)
+    return replace(member, revisions=tuple(dict.fromkeys(samples)) or member.revisions)

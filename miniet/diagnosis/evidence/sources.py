@@ -34,7 +34,7 @@ from miniet.diagnosis.evidence.members import describe, group_by_member
 from miniet.diagnosis.evidence.merge import merge
 from miniet.diagnosis.evidence.model import Evidence
 from miniet.diagnosis.evidence.options import Options
-from miniet.diagnosis.evidence.peers import with_peers
+from miniet.diagnosis.evidence.peers import with_peers, with_revisions
 
 Source = str | os.PathLike[str] | Prometheus
 
@@ -121,7 +121,8 @@ def _members(
     for member in (with_cluster_context(each, members) for each in members):
         limit = options.memory_limit_bytes or member.configuration.memory_limit_bytes
         configuration = replace(member.configuration, memory_limit_bytes=limit)
-        yield with_peers(replace(member, configuration=configuration), members)
+        completed = with_peers(replace(member, configuration=configuration), members)
+        yield with_revisions(completed, members)
 
 
 def _is_in(name: str, bundles: Sequence[str]) -> bool:

@@ -160,6 +160,9 @@ def group_findings(members: Sequence[MemberReport]) -> list[FindingGroup]:
     # A member that has just restarted does not know the write rate. So show the details
     # of one whose retention fits that rate.
     for group in groups.values():
+        # A learner does not know the other members, so its steps cannot name them.
+        if group[0][1].kind in _OF_CLUSTER:
+            group.sort(key=lambda pair: pair[0].role == "learner")
         group.sort(key=lambda pair: retention_rank(pair[1]))
     return sorted(groups.values(), key=lambda group: rank(group[0]))
 

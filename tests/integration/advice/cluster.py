@@ -81,6 +81,10 @@ class Cluster(Patient):
                 {UNNAMED, *urls} if other == name else {self._gates[name].url}
             )
 
+    def peer_url(self, name: str) -> str:
+        """Return the peer URL that a member advertises."""
+        return self._gates[name].url
+
     def member_id(self, name: str) -> int:
         """Return the id of a member."""
         with self.client() as client:

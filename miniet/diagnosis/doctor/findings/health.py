@@ -1,7 +1,8 @@
-"""Rules about cluster availability: alarms, no leader, and members that are down."""
+"""Rules about the cluster: diverged data, alarms, no leader, and missing members."""
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 
 from miniet.common.units import counted, number, size
 from miniet.diagnosis.doctor import remedies
@@ -16,7 +17,76 @@ from miniet.diagnosis.doctor.finding import (
 )
 from miniet.diagnosis.doctor.space import Filler, Space, steps_without_sizes
 from miniet.diagnosis.doctor.thresholds import BEHIND_ENTRIES, QUOTA_SHARE
-from miniet.memory.health import Alarm, Member
+from miniet.memory.health import Alarm, Member, RevisionSample
+
+_SAFE_WHILE_CORRUPT = (
+    "corrupt", "no-leader", "members-away", "member-behind", "no-response",
+    "memory-limit", "oom-kill", "unexplained", "no-evidence",
+)  # fmt: skip
+"""Kinds of findings whose steps only read, or keep the members running."""
+_SETTLE_FIRST = by_hand(
+    "The fix is withheld while the data may be corrupt. Resolve that first, then run "
+    "`miniet doctor` again."
+)
+
+
+def diverged(case: Case) -> Finding | None:
+    """Find members whose revisions differ although they applied the same entries."""
+    health = case.capture.health
+    if health and any(alarm.kind == "CORRUPT" for alarm in health.alarms):
+        return None  # `corrupt` compares the hashes
+    conflicts = _conflicts(case)
+    if not conflicts:
+        return None
+    title, confidence = "The members' data has diverged", Confidence.CERTAIN
+    effect = "Clients get different data, depending on the member that they reach."
+    steps = [
+        _compare_hashes(case),
+        by_hand(
+            "Members with the same hash have the same data. Check against your "
+            "application which data is correct, because a majority can be wrong."
+        ),
+        by_hand(
+            "If the members with correct data are a majority, stop each other member, "
+            "rename its data directory and run `etcdctl member remove` for it. Only "
+            "when all of those are removed, add them again. Otherwise, restore the "
+            "whole cluster from the correct data."
+        ),
+    ]
+    if not all(behind.is_proven for _, behind in conflicts):
+        title, confidence = "The members' data may differ", Confidence.POSSIBLE
+        effect = "A status that was read during a write can also look like this."
+        check = "Check the running cluster:"
+        steps = [run(case.ctl.miniet("doctor", "--cluster"), precondition=check)]
+    return Finding(
+        kind="corrupt",
+        severity=Severity.STOPPED,
+        confidence=confidence,
+        title=title,
+        evidence=[*_describe(conflicts), effect],
+        steps=steps,
+        price="Until you know which data is correct, keep every data directory and "
+        "earlier backup, and do not compact, defragment or restart a member.",
+    )
+
+
+def is_corrupt(findings: Sequence[Finding]) -> bool:
+    """Return whether a finding reports that the members' data may differ."""
+    return any(finding.kind == "corrupt" for finding in findings)
+
+
+def unless_corrupt(findings: Sequence[Finding]) -> list[Finding]:
+    """Withhold the other fixes while the members' data may differ.
+
+    A backup could save the wrong data, a compaction or a defragmentation destroys the
+    evidence, and after a restart the wrong member can lead and send its backend.
+    """
+    return [
+        replace(each, steps=[_SETTLE_FIRST], price="", flags={})
+        if is_corrupt(findings) and each.kind not in _SAFE_WHILE_CORRUPT
+        else each
+        for each in findings
+    ]
 
 
 def no_space(case: Case) -> Finding | None:
@@ -95,6 +165,11 @@ def corrupt(case: Case) -> Finding | None:
         evidence.append("All members now hold the same keys and values.")
         steps = [*remedies.backup(case), *remedies.disarm(case)]
         price = "If the alarm returns, the leader's log shows which check failed."
+    if _raised(case, "NOSPACE"):
+        price += (
+            " Do not run `etcdctl alarm disarm` just to end NOSPACE: it also clears "
+            "the CORRUPT alarm."
+        )
     return Finding(
         kind="corrupt",
         severity=Severity.STOPPED,
@@ -113,8 +188,8 @@ def no_leader(case: Case) -> Finding | None:
     missing = _silent(voters)
     evidence = [
         (
-            "The cluster has lost quorum, or this member is partitioned from the other "
-            "members."
+            "The cluster has lost quorum or is electing a leader, or this member is "
+            "partitioned from the other members."
         )
     ]
     if missing:
@@ -220,16 +295,52 @@ def member_behind(case: Case) -> Finding | None:
     )
 
 
+def _conflicts(case: Case) -> list[tuple[RevisionSample, RevisionSample]]:
+    """Return a sample that is ahead and one that is behind, for each diverged pair."""
+    members = case.capture.health.members if case.capture.health else ()
+    samples = case.evidence.revisions or [s for m in members for s in m.revisions]
+    pairs = [(a, b) for a in samples for b in samples if a.is_ahead_of(b)]
+    # The last pair of two members wins: the one whose raft indexes are closest.
+    pairs.sort(key=lambda pair: -abs(pair[0].last_index - pair[1].first_index))
+    closest = {
+        (ahead.member, behind.member): (ahead, behind) for ahead, behind in pairs
+    }
+    return [closest[names] for names in sorted(closest)]
+
+
+def _describe(conflicts: Sequence[tuple[RevisionSample, RevisionSample]]) -> list[str]:
+    names: dict[str, list[str]] = {}
+    for ahead, behind in conflicts:
+        text = (
+            f"had reached revision {number(ahead.revision)} at raft index "
+            f"{number(ahead.last_index)}, but {behind.member} only "
+            f"{number(behind.revision)}"
+        )
+        if ahead.last_index != behind.first_index:
+            text += f" at index {number(behind.first_index)}"
+        names.setdefault(text, []).append(ahead.member)
+    return [
+        f"Member{'s' * (len(each) > 1)} {', '.join(each)} {text}."
+        for text, each in names.items()
+    ]
+
+
+def _compare_hashes(case: Case) -> Step:
+    """Return the step that hashes the voters' data. A learner rejects the request."""
+    pause = "Pause the clients that write, then"
+    voters = case.capture.health.voters if case.capture.health else []
+    endpoints = [remedies.endpoint_of(case, member) for member in voters]
+    if not (endpoints and all(endpoints)):
+        return by_hand(f"{pause} run `etcdctl endpoint hashkv` on each voting member.")
+    ctl = case.ctl.at(",".join(endpoints))
+    hashes = ctl("endpoint", "hashkv", remedies.timeout_flag(case))
+    return run(hashes, precondition=f"{pause} compare the hashes:")
+
+
 def _free_space(
     case: Case, raised: Sequence[Alarm], space: Space | None
 ) -> tuple[list[Step], str]:
     """Return the steps that end a NOSPACE alarm, and a closing remark."""
-    if _raised(case, "CORRUPT"):
-        first = "Resolve the CORRUPT alarm first, then run `miniet doctor` again."
-        return [by_hand(first)], (
-            "Do not run `etcdctl alarm disarm` yet: it would clear both the NOSPACE "
-            "and the CORRUPT alarm."
-        )
     present = {member.member_id for member in case.health.members}
     is_listed = any(member.peer_urls for member in case.health.members)
     if is_listed and not any(alarm.member_id in {0, *present} for alarm in raised):

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
@@ -10,7 +11,14 @@ from miniet.client.errors import ClientError
 from miniet.client.etcd import EtcdClient
 from miniet.diagnosis.evidence.endpoint.pages import Pages
 from miniet.diagnosis.evidence.metrics import Metrics, MetricSample
-from miniet.memory.health import Alarm, Backend, DataHash, Health, Member
+from miniet.memory.health import (
+    Alarm,
+    Backend,
+    DataHash,
+    Health,
+    Member,
+    RevisionSample,
+)
 from miniet.pb import rpc_pb2
 
 MEMBER_TIMEOUT_S = 3.0
@@ -20,6 +28,8 @@ _LOGIN_TIMEOUT_S = 5.0
 bcrypt hash and a raft entry."""
 _HASH_TIMEOUT_S = 120.0
 _MEMBERS_ASKED_MAX = 16
+_REVISION_SAMPLES = 8
+"""Samples per member. Under load, more samples reveal a smaller divergence."""
 # An alarm's text omits a member ID of 0, which etcd uses when it cannot identify the
 # member.
 _ALARM = re.compile(r"(?:memberID:(\d+)\s+)?alarm:(\w+)")
@@ -106,8 +116,11 @@ def _members(client: EtcdClient, status: Any) -> Sequence[Member]:
         for url in entry.clientURLs if len(listed) > 1 else ():
             if found := _query(client, url, member, status.header.cluster_id):
                 return found
-        is_examined = status.header.member_id == entry.ID
-        return _with_state(member, client, status) if is_examined else member
+        if status.header.member_id != entry.ID:
+            return member
+        if len(listed) > 1:
+            member = _with_revisions(member, client, status)
+        return _with_state(member, client, status)
 
     with ThreadPoolExecutor(_MEMBERS_ASKED_MAX) as threads:
         return tuple(threads.map(examine, listed))
@@ -152,7 +165,31 @@ def _identified(client: EtcdClient, member: Member, cluster_id: int) -> Member |
     header = status.header
     if (header.cluster_id, header.member_id) != (cluster_id, member.member_id):
         return None
-    return _with_state(member, client, status)
+    return _with_state(_with_revisions(member, client, status), client, status)
+
+
+def _with_revisions(member: Member, client: EtcdClient, status: Any) -> Member:
+    """Sample the member's revision, with bounds on its raft index.
+
+    etcd does not read the fields of a Status atomically. But the revision includes all
+    entries that the previous Status reported as applied. It includes none beyond the
+    commit index, which etcd reads after the revision.
+    """
+    samples = []
+    with suppress(ClientError):
+        for _ in range(_REVISION_SAMPLES if status.raftAppliedIndex else 0):
+            before, status = status, client.status()
+            ids = (status.header.cluster_id, status.header.member_id)
+            if ids != (before.header.cluster_id, member.member_id):
+                break  # a load balancer has switched to another server
+            sample = RevisionSample(
+                member=member.label,
+                revision=status.header.revision,
+                first_index=min(before.raftAppliedIndex, status.raftAppliedIndex),
+                last_index=max(status.raftIndex, status.raftAppliedIndex),
+            )
+            samples.append(sample)
+    return replace(member, revisions=tuple(dict.fromkeys(samples)))
 
 
 def _with_state(member: Member, client: EtcdClient, status: Any) -> Member:

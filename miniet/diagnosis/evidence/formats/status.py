@@ -4,7 +4,7 @@ It also reads the table of `talosctl etcd status`.
 """
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -18,6 +18,7 @@ from miniet.diagnosis.evidence.model import (
     MemberStatus,
 )
 from miniet.diagnosis.evidence.text import mappings
+from miniet.memory.health import RevisionSample
 
 _SIZE = re.compile(r"([\d.]+) ?([kKMGT]?)(i?)B")
 _NO_QUOTA = "18 EB"
@@ -70,7 +71,7 @@ def parse_status_json(document: Any, name: str) -> list[Evidence]:
         for inner in outer.values()
         if isinstance(inner, dict) and {"header", "dbSize"} <= inner.keys()
     ]
-    return [_part(row, name) for row in rows]
+    return _parts(rows, name)
 
 
 def parse_status_text(text: str, name: str) -> list[Evidence]:
@@ -78,7 +79,7 @@ def parse_status_text(text: str, name: str) -> list[Evidence]:
     rows = [*map(_row, _table(text)), *map(_row, _simple(text)), *_fields(text)]
     talos = Context(kubernetes="it is part of Talos", distribution=Distribution.TALOS)
     return [
-        *(_part(row, name) for row in rows),
+        *_parts(rows, name),
         *(replace(_part(_row(row), name), context=talos) for row in _of_talos(text)),
     ]
 
@@ -161,6 +162,25 @@ def _row(cells: Mapping[str, str]) -> MemberStatus:
 def _errors(text: str) -> tuple[str, ...]:
     alarms = [f"memberID:{a.member_id} alarm:{a.kind}" for a in parse_alarms([text])]
     return (*alarms, *re.findall("etcdserver: no leader", text))
+
+
+def _parts(rows: Sequence[MemberStatus], name: str) -> list[Evidence]:
+    """Return a part for each row, with the revisions of the members of its cluster."""
+    clusters: dict[int | None, dict[int | None, RevisionSample]] = {}
+    for row in rows:
+        if row.cluster_id and row.revision and row.raft_index and row.applied_index:
+            clusters.setdefault(row.cluster_id, {})[row.member_id] = RevisionSample(
+                member=f"{row.member_id or 0:x}",
+                revision=row.revision,
+                first_index=row.applied_index,
+                last_index=row.raft_index,
+                is_proven=False,
+            )
+    samples = {key: tuple(each.values()) for key, each in clusters.items()}
+    return [
+        replace(_part(row, name), revisions=samples.get(row.cluster_id, ()))
+        for row in rows
+    ]
 
 
 def _part(status: MemberStatus, name: str) -> Evidence:
