@@ -27,8 +27,15 @@ _CALL_REMEDIES = {
     "limit the client's concurrent writes.",
 }
 _CLOSE_CALLS = "Restart the client that leaves these calls open, and make it end them."
+_UNFINISHED = (
+    "The server has not finished these calls. Check the CPU usage and disk latency of "
+    "all members, and limit the client's concurrent calls."
+)
 
 
 def call_remedy(method: str) -> str:
     """Return the remedy for many open calls of a method, such as `LeaseKeepAlive`."""
-    return _CALL_REMEDIES.get(method, _CLOSE_CALLS)
+    is_held_by_client = method in OPEN_CALLS.values()
+    return _CALL_REMEDIES.get(
+        method, _CLOSE_CALLS if is_held_by_client else _UNFINISHED
+    )

@@ -136,7 +136,7 @@ def _snapshot_send(old: Facts, new: Facts, least: float) -> Cause | None:
 
 
 def _deletes(old: Facts, new: Facts, least: float) -> Cause | None:
-    calls = new.calls("DeleteRange") - old.calls("DeleteRange")
+    calls = new.accepted_calls("DeleteRange") - old.accepted_calls("DeleteRange")
     returned = new.unary_bytes - old.unary_bytes
     unusual = returned - _usual(old, new, old.unary_bytes)
     gone = (old.counts.key_count - new.counts.key_count) * old.mean_record_bytes
@@ -167,7 +167,7 @@ def _fan_out(old: Facts, new: Facts, least: float) -> Cause | None:
 
 def _ranges(old: Facts, new: Facts, least: float) -> Cause | None:
     read, running = new.range_bytes - old.range_bytes, new.open_calls("Range")
-    calls = new.calls("Range") - old.calls("Range")
+    calls = new.accepted_calls("Range") - old.accepted_calls("Range")
     unusual = read - _usual(old, new, old.range_bytes)
     # An OOM kill can come before a response is complete and counted in the metrics, so
     # also check the calls in progress.

@@ -52,6 +52,8 @@ _INTERVALS_KEPT = 3
 kube-apiserver keeps one to two intervals, and write rates vary."""
 _HEADER_BYTES = 40
 """Size of a response header: two IDs, the revision and the term."""
+_BACKUP_CHUNK_BYTES = 32 << 10
+"""The data in each message of a snapshot stream."""
 _EVENT_COPIES = 6
 """Copies of a value for each watcher with prev_kv. An event takes three: the decoded
 previous value, and both values encoded. The next event takes three more while gRPC
@@ -353,7 +355,8 @@ class Facts(RaftFacts):
 
         Txn calls are only a fallback because most transactions write.
         """
-        return self.calls("Range") + self.calls("RangeStream") or self.calls("Txn")
+        ranges = self.accepted_calls("Range") + self.accepted_calls("RangeStream")
+        return ranges or self.accepted_calls("Txn")
 
     @cached_property
     def has_large_reads(self) -> bool:
@@ -419,8 +422,14 @@ class Facts(RaftFacts):
         each = values_per_event * min(self.mean_put_bytes, self.mean_record_bytes)
         events = each * self.event_count
         headers = _HEADER_BYTES * self.total("grpc_server_msg_sent_total")
-        backups = self.calls("Snapshot") * self.counts.backend_size_bytes
-        return max(0, self.sent_bytes - events - headers - backups)
+        return max(0, self.sent_bytes - events - headers - self._backup_bytes)
+
+    @property
+    def _backup_bytes(self) -> int:
+        """Size of all backups, which a later defragmentation does not change."""
+        chunks = self.total("grpc_server_msg_sent_total", grpc_method="Snapshot")
+        whole = self.accepted_calls("Snapshot") * self.counts.backend_size_bytes
+        return chunks * _BACKUP_CHUNK_BYTES or whole
 
     def discarded_bytes(self, group: RequestGroup) -> int:
         """Return the most bytes that one logged read loaded but did not return."""

@@ -256,6 +256,32 @@ def _backup_first(case: Case, steps: Sequence[Step]) -> list[Step]:
     return [first, *others]
 
 
+def lease_renewals(case: Case, *, of_keys: bool = False) -> list[Step]:
+    """Return the step that rules out elections, if they may have kept leases alive.
+
+    It precedes any step that blames a client for leases or for live keys.
+
+    Args:
+        of_keys: return nothing if no lease has keys.
+    """
+    facts = case.facts
+    held = facts.counts.attached_key_count if of_keys else facts.counts.lease_count
+    if not (facts.leader_change_count and held):
+        return []
+    seen = counted(facts.leader_change_count, "leader change")
+    period = f"in the {duration(facts.uptime_s)} " if facts.uptime_s else ""
+    fact = (
+        f"The member has seen {seen} {period}since startup. A new leader renews every "
+        "lease, so leases and their keys can outlive their TTL."
+    )
+    advice = (
+        "If leaders change more often than the TTL, the clients may not be at fault. "
+        "Then check the members' disk latency, network and restarts, let the leases "
+        "expire, and run `miniet doctor` again."
+    )
+    return [Step(How.BY_HAND, advice, precondition=fact)]
+
+
 def remove_member(case: Case, member: Member, *, precondition: str = "") -> list[Step]:
     """Remove a member from the cluster."""
     removal = case.ctl("member", "remove", f"{member.member_id:x}")

@@ -351,10 +351,11 @@ def _check_for_leak(case: Case) -> list[Step]:
         "application that owns them, and run `miniet doctor` again for the steps that "
         "free their space. Otherwise, continue."
     )
+    questions = [*remedies.lease_renewals(case, of_keys=True), question]
     if start or (case.facts.has_key_sizes and largest_live_prefixes(case)):
-        return [question]
+        return questions
     listing = case.ctl.miniet("keys")
-    return [run(listing, precondition="List the largest prefixes:"), question]
+    return [run(listing, precondition="List the largest prefixes:"), *questions]
 
 
 def _as_db_size(size_bytes: float) -> str:

@@ -58,7 +58,7 @@ METRICS = (
         "etcd_server",
         "id version has_leader is_leader is_learner quota_backend_bytes "
         "proposals_applied_total proposals_committed_total proposals_pending "
-        "apply_duration_seconds_count",
+        "apply_duration_seconds_count leader_changes_seen_total",
     ),
     *_family(
         "etcd_mvcc",
@@ -70,7 +70,8 @@ METRICS = (
         "put_total delete_total db_total_size_in_bytes total_put_size_in_bytes "
         "keys_total current_revision compact_revision db_compaction_keys_total "
         "watcher_total watch_stream_total slow_watcher_total events_total "
-        "pending_events_total index_compaction_pause_duration_milliseconds_count",
+        "pending_events_total index_compaction_pause_duration_milliseconds_count "
+        "db_compaction_last",
     ),
     *_family(
         "etcd_debugging",
@@ -102,7 +103,10 @@ METHODS = (
     "LeaseKeepAlive", "DeleteRange", "Lock", "Campaign", "Observe",
 )  # fmt: skip
 KEPT = frozenset((*METRICS, *CALL_METRICS))
-_KEPT_LABELS = {"grpc_method", "server_id", "server_version", "op", "To", "alarm_type"}
+_KEPT_LABELS = {
+    "grpc_method", "grpc_code", "server_id", "server_version", "op", "success", "To",
+    "alarm_type",
+}  # fmt: skip
 _COUNTERS = (
     "process_cpu_seconds_total",
     "go_memstats_alloc_bytes_total",

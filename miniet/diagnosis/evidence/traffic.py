@@ -27,6 +27,12 @@ FROM_WAL = "the WAL"
 sizes were read from the WAL. In that case, only the log's first index is estimated."""
 _APPLIES = "etcd_server_apply_duration_seconds_count"
 _KEY_OPERATIONS = ("Put", "Txn", "DeleteRange", "LeaseRevoke")
+_REJECTIONS = (
+    "InvalidArgument", "NotFound", "PermissionDenied", "ResourceExhausted",
+    "FailedPrecondition", "OutOfRange", "Unauthenticated",
+)  # fmt: skip
+"""gRPC codes of requests that etcd did not carry out. A request that timed out or was
+canceled may still have had its effect."""
 _SNAPSHOTS_RECEIVED = "etcd_snap_db_fsync_duration_seconds_count"
 _STARTUP_S = 60
 """Maximum seconds from process start to etcd's startup log line, even if another
@@ -80,6 +86,14 @@ class Traffic:
     def calls(self, method: str) -> int:
         """Return how often clients called a gRPC method of this member."""
         return self.total("grpc_server_started_total", grpc_method=method)
+
+    def accepted_calls(self, method: str) -> int:
+        """Return the `calls` of a gRPC method, without those that etcd rejected."""
+        name = "grpc_server_handled_total"
+        rejected = (
+            self.total(name, grpc_method=method, grpc_code=code) for code in _REJECTIONS
+        )
+        return max(0, self.calls(method) - sum(rejected))
 
     def open_calls(self, method: str) -> int:
         """Return how many calls of a gRPC method are in progress; 0 if unknown."""
@@ -191,6 +205,11 @@ class Traffic:
         return self.total("etcd_debugging_lease_granted_total")
 
     @property
+    def leader_change_count(self) -> int:
+        """Number of leader changes since startup, not counting the first leader."""
+        return max(0, self.total("etcd_server_leader_changes_seen_total") - 1)
+
+    @property
     def earlier_leases_max(self) -> float:
         """Upper bound on the leases loaded at startup, which no metric counts."""
         counts, most = self.counts, heap_items_max(self.sample)
@@ -205,8 +224,10 @@ class Traffic:
 
     @cached_property
     def login_count(self) -> int:
-        """Number of logins since startup. Every member applies the whole cluster's."""
-        return max(self.calls("Authenticate"), self.applies("Authenticate"))
+        """Successful logins since startup. Every member applies the whole cluster's."""
+        failed = self.applies("Authenticate", success="false")
+        applied = self.applies("Authenticate") - failed
+        return max(self.accepted_calls("Authenticate"), applied)
 
     @cached_property
     def v2_write_count(self) -> int:

@@ -13,7 +13,7 @@ from miniet.diagnosis.doctor.finding import (
     run_at_server,
 )
 from miniet.diagnosis.doctor.parts import Part
-from miniet.diagnosis.doctor.remedies import change_settings
+from miniet.diagnosis.doctor.remedies import change_settings, lease_renewals
 from miniet.diagnosis.doctor.thresholds import FLOOR_BYTES, NAMES_SHOWN
 from miniet.diagnosis.doctor.usage import Usage, is_large, usage_of
 from miniet.diagnosis.evidence.traffic import LEASES_REVOKED
@@ -97,7 +97,7 @@ def watchers(case: Case) -> Finding | None:
         steps=[
             *_list_clients(case),
             by_hand(
-                "Restart the client that opens watches without canceling them, and fix "
+                "If a client opens watches without canceling them, restart it and fix "
                 "the leak. If all are needed, watch prefixes instead of single keys."
             ),
         ],
@@ -186,6 +186,7 @@ def leases(case: Case) -> Finding | None:
         ),
         steps=[
             run(sample, precondition="Show the TTL and keys of ten leases:"),
+            *lease_renewals(case),
             by_hand(
                 "Make the client reuse one lease, revoke those it no longer needs, or "
                 "choose a shorter TTL."

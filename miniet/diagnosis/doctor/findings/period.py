@@ -21,6 +21,7 @@ from miniet.diagnosis.doctor.findings.raft import raft_log
 from miniet.diagnosis.doctor.operations import OPERATIONS
 from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.period import ASK_WHY, Period
+from miniet.diagnosis.doctor.remedies import lease_renewals
 from miniet.diagnosis.doctor.thresholds import (
     EXTRAPOLATION_MAX,
     HEALTHY_LOG_BYTES,
@@ -281,9 +282,10 @@ def _quota(period: Period) -> Iterator[Finding]:
         ),
         steps=[
             run(period.present.ctl.miniet("keys")),
+            *lease_renewals(period.present, of_keys=True),
             by_hand(
                 "If old revisions take most of the space, compact the history. If "
-                "live keys do, fix the client that creates them."
+                "live keys do, find out why they are not deleted."
             ),
         ],
         price="",

@@ -21,6 +21,7 @@ from miniet.diagnosis.doctor.remedies import (
     defragment,
     is_stopped,
     knows_alarms,
+    lease_renewals,
     make_room,
     regular_compaction,
     restart,
@@ -204,6 +205,7 @@ def many_keys(case: Case) -> Finding | None:
         evidence=(count, "etcd keeps every key name in memory.", _most_keys(case)),
         steps=[
             run(case.ctl.miniet("keys")),
+            *lease_renewals(case, of_keys=True),
             by_hand(
                 "Delete the keys that are no longer needed, at most 1,000 in each "
                 "request, because a delete loads its whole range. Then compact and "
@@ -373,10 +375,12 @@ def _live_index_bytes(case: Case) -> int:
 
 def _drop_history(case: Case, retention: Change) -> list[Step]:
     if case.evidence.context.kubernetes and case.facts.compacts_regularly:
+        advice = "Make the clients write less."
+        if hottest_keys(case):
+            advice = "Fix the client that rewrites these keys."
         fix = by_hand(
-            "Fix the client that rewrites these keys. kube-apiserver already "
-            "compacts regularly; defragment after its next compaction has "
-            "removed these revisions.",
+            f"{advice} kube-apiserver already compacts regularly; defragment after its "
+            "next compaction has removed these revisions.",
             defragments=True,
         )
         return [fix, *apply(case, retention)]

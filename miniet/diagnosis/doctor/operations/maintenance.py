@@ -36,7 +36,7 @@ def _defragmentation_signs(facts: Facts) -> Iterator[str]:
 
 
 def _backup_signs(facts: Facts) -> Iterator[str]:
-    if count := facts.calls("Snapshot"):
+    if count := facts.accepted_calls("Snapshot"):
         yield (
             f"The member has served {counted(count, 'backup')} of its backend of "
             f"{size(facts.counts.backend_size_bytes)}."
@@ -62,7 +62,7 @@ BACKUP = Operation(
     kind="page-cache",
     name="a backup",
     title="{} of the working set are page cache",
-    activity=lambda facts: Activity(is_shown=facts.calls("Snapshot") > 0),
+    activity=lambda facts: Activity(is_shown=facts.accepted_calls("Snapshot") > 0),
     signs=_backup_signs,
     cost="A backup, or any other read of the data files, fills the container's page "
     "cache without raising RSS.",

@@ -70,7 +70,7 @@ def _send_remedy(facts: Facts) -> str:
     if needed and facts.catch_up_flag and facts.catch_up_count < needed:
         return (
             f"Leave room for this in the memory limit. With {facts.catch_up_count:,} "
-            "catch-up entries, every follower restart causes such a send; "
+            "catch-up entries, any follower restart can cause such a send; "
             f"--{facts.catch_up_flag}={needed} would avoid it, but keeps that many "
             "entries in memory all the time."
         )

@@ -77,11 +77,10 @@ def _range_signs(facts: Facts) -> Iterator[str]:
     if (largest := facts.concurrent_range_bytes) >= LARGE_RESPONSE_BYTES:
         yield f"At least {size(largest)} of responses were in memory at one time."
     if facts.range_bytes:
-        method = "Range" if facts.calls("Range") else "Txn"
-        yield (
-            f"{counted(facts.read_count, f'{method} call')} returned about "
-            f"{rough_size(facts.range_bytes)} since startup."
-        )
+        # No metric splits the response bytes by method.
+        calls = {m: facts.accepted_calls(m) for m in ("Range", "RangeStream", "Txn")}
+        names = " and ".join(counted(n, f"{m} call") for m, n in calls.items() if n)
+        yield f"{names} returned about {rough_size(facts.range_bytes)} since startup."
     if discarded := facts.profiled_discarded_bytes:
         yield (
             f"The heap profile shows that reads loaded {rough_size(discarded)} more "
@@ -89,7 +88,7 @@ def _range_signs(facts: Facts) -> Iterator[str]:
         )
     if (running := facts.open_calls("Range")) >= STUCK_RANGES:
         yield f"{counted(running, 'Range call')} are in progress."
-    if facts.calls("DeleteRange") and largest < LARGE_RESPONSE_BYTES:
+    if facts.accepted_calls("DeleteRange") and largest < LARGE_RESPONSE_BYTES:
         yield "Deletes with prev_kv may have returned a part of that."
     if not facts.allocated and facts.counts.watcher_count >= FAN_OUT_MIN:
         yield (
@@ -169,7 +168,7 @@ def _unread_signs(facts: Facts) -> Iterator[str]:
 
 
 def _deletes(facts: Facts) -> Activity:
-    calls, largest = facts.calls("DeleteRange"), facts.concurrent_delete_bytes
+    calls, largest = facts.accepted_calls("DeleteRange"), facts.concurrent_delete_bytes
     # Metrics do not split response bytes by method, so they can be attributed to
     # deletes only if there were no reads.
     is_only = not facts.read_count and facts.unary_bytes > LARGE_MEAN_BYTES * calls > 0
@@ -195,10 +194,8 @@ def _delete_signs(facts: Facts) -> Iterator[str]:
     elif loaded := max(facts.allocated[Part.DELETES], facts.profiled[Part.DELETES]):
         yield f"The heap profile shows that deletes loaded {rough_size(loaded)}."
     else:
-        yield (
-            f"{counted(facts.calls('DeleteRange'), 'DeleteRange call')} returned about "
-            f"{rough_size(facts.unary_bytes)} since startup."
-        )
+        calls = counted(facts.accepted_calls("DeleteRange"), "DeleteRange call")
+        yield f"{calls} returned about {rough_size(facts.unary_bytes)} since startup."
 
 
 def _fan_out(facts: Facts) -> Activity:
