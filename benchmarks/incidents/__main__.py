@@ -143,6 +143,12 @@ def _diagnose(folder: Path, view: str, truth: Truth, final: Reading) -> Outcome:
         )
         for each in diagnosis.findings
     ]
+    # A defragmentation that stays clear of the memory limit gets only a note.
+    if any(
+        note.startswith(("A defragmentation adds", "The defragmentation may"))
+        for note in diagnosis.notes
+    ):
+        claims.append(Claim("defragmentation", "likely"))
     wrong_sizes = [
         f"{each.part} measured as {each.size_bytes // MIB} MiB"
         for each in diagnosis.ledger.entries

@@ -30,10 +30,7 @@ _LEFT_IN_BACKEND = {
 def side_effects(incident: Incident) -> set[str]:
     """Return the kinds of finding that are expected after a repeated load or a fix."""
     loads = (each.variant for each in incident.plan.planted if each.cause == "raft-log")
-    kinds = {_LEFT_IN_BACKEND[name] for name in loads if name in _LEFT_IN_BACKEND}
-    if incident.member.metrics()["etcd_disk_backend_defrag_duration_seconds_count"]:
-        kinds.add("defragmentation")
-    return kinds
+    return {_LEFT_IN_BACKEND[name] for name in loads if name in _LEFT_IN_BACKEND}
 
 
 class Visits:

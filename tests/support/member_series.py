@@ -26,6 +26,7 @@ class Load:
     hidden_bytes: int = 0
     """Live heap that no metric explains."""
     database_bytes: int = 80 * MIB
+    defragments: bool = False
     restarts: bool = False
     is_scraped: bool = True
 
@@ -45,14 +46,15 @@ def simulate(duration_s, step_s, load_at=lambda _: Load(), member=1):
     """Yield samples; `load_at` receives the seconds since `START_S`."""
     rng = random.Random(member)
     index, log, started_s = 5 * _SNAPSHOT_COUNT, 0, START_S - step_s
-    puts = written = sent = calls = snapshots = mapped = 0
+    puts = written = sent = calls = snapshots = defrags = mapped = 0
     for now_s in range(0, duration_s + 1, step_s):
         load = load_at(now_s)
         if load.restarts:
             started_s = START_S + now_s - step_s // 2
-            puts = written = sent = calls = snapshots = mapped = 0
+            puts = written = sent = calls = snapshots = defrags = mapped = 0
         count = round(load.writes_per_s * step_s * rng.uniform(0.7, 1.3))
         index, puts, calls = index + count, puts + count, calls + count
+        defrags += load.defragments
         written += count * load.value_bytes
         sent += count * 3000 + load.listed_bytes
         log += count * (load.value_bytes + 100)
@@ -93,6 +95,7 @@ def simulate(duration_s, step_s, load_at=lambda _: Load(), member=1):
             "etcd_debugging_mvcc_watcher_total": load.watchers,
             "etcd_debugging_mvcc_watch_stream_total": 100,
             "etcd_debugging_snap_save_total_duration_seconds_count": snapshots,
+            "etcd_disk_backend_defrag_duration_seconds_count": defrags,
             "etcd_network_client_grpc_sent_bytes_total": sent,
             f"grpc_server_started_total{_RANGE}": calls,
             f"grpc_server_handled_total{_RANGE}": calls,

@@ -334,18 +334,16 @@ def test_simulated_operator_does_not_fix_a_client_if_the_finding_has_low_confide
 
 
 @pytest.mark.parametrize(
-    ("seed", "defragmentations", "kinds"),
+    ("seed", "kinds"),
     [
-        (2001, 0, set()),  # failed txns store nothing
-        (2001, 1, {"defragmentation"}),
-        (2009, 0, {"history"}),
-        (2012, 0, {"free-pages"}),
-        (2031, 0, set()),  # its free pages are the cause, which the fix must remove
+        (2001, set()),  # failed txns store nothing
+        (2009, {"history"}),
+        (2012, {"free-pages"}),
+        (2031, set()),  # its free pages are the cause, which the fix must remove
     ],
 )
 def test_scoring_expects_only_the_side_effects_that_the_benchmark_itself_caused(
-    seed, defragmentations, kinds
+    seed, kinds
 ):
-    metrics = {"etcd_disk_backend_defrag_duration_seconds_count": defragmentations}
-    incident = Mock(plan=plan_incident(seed), member=Mock(metrics=lambda: metrics))
+    incident = Mock(plan=plan_incident(seed))
     assert side_effects(incident) == kinds

@@ -17,7 +17,7 @@ from miniet.diagnosis.doctor.thresholds import (
     UNUSUAL_FACTOR,
 )
 from miniet.memory.predict.calibration import READ_COPIES
-from miniet.memory.predict.limit import is_learnt
+from miniet.memory.predict.limit import DEFRAGMENTED_COPIES, is_learnt
 
 _COUNTS = {
     Part.WATCHERS: ("Watchers", "watcher_count"),
@@ -53,7 +53,7 @@ def cause_of(before: Case, after: Case, rise_bytes: float) -> Cause | None:
         or _fan_out(old, new, least)
         or _ranges(old, new, least)
         or _writes(old, new, least)
-        or _defragmentation(old, new)
+        or _defragmentation(old, new, least)
     )
 
 
@@ -182,9 +182,12 @@ def _ranges(old: Facts, new: Facts, least: float) -> Cause | None:
     return Cause(Part.RANGES, f"{text}{unfinished}.")
 
 
-def _defragmentation(old: Facts, new: Facts) -> Cause | None:
+def _defragmentation(old: Facts, new: Facts, least: float) -> Cause | None:
     is_running = new.total("etcd_disk_defrag_inflight") > 0
-    if is_running or new.defragment_count > old.defragment_count:
+    # It maps the whole backend, and holds copies of at most all of its data.
+    backend = max(each.counts.backend_size_bytes for each in (old, new))
+    is_enough = (1 + DEFRAGMENTED_COPIES) * backend >= least
+    if is_enough and (is_running or new.defragment_count > old.defragment_count):
         return Cause(Part.DEFRAGMENTATION, "The backend was defragmented.")
     return None
 

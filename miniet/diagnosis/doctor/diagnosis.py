@@ -17,7 +17,10 @@ from miniet.diagnosis.doctor.findings import client as clients
 from miniet.diagnosis.doctor.findings import container, go, health, process, storage
 from miniet.diagnosis.doctor.findings import file as files
 from miniet.diagnosis.doctor.findings.operation import operation_finding
-from miniet.diagnosis.doctor.findings.period import over_time
+from miniet.diagnosis.doctor.findings.period import (
+    is_harmless_defragmentation,
+    over_time,
+)
 from miniet.diagnosis.doctor.findings.raft import filling_note, large_or_filling_log
 from miniet.diagnosis.doctor.findings.release import release_leak
 from miniet.diagnosis.doctor.ledger import Ledger
@@ -27,10 +30,12 @@ from miniet.diagnosis.doctor.limit import (
     may_cover_old_wal,
 )
 from miniet.diagnosis.doctor.operations import OPERATIONS
+from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.period import Period
 from miniet.diagnosis.doctor.retention import growth_note
 from miniet.diagnosis.doctor.thresholds import LARGE_VALUE_BYTES, POSSIBLE_WEIGHT
 from miniet.diagnosis.doctor.timeline import Timeline
+from miniet.diagnosis.doctor.usage import settle
 from miniet.diagnosis.doctor.withheld import withheld_note
 from miniet.diagnosis.evidence.model import Distribution, Evidence
 from miniet.memory.capture import Capture, Source
@@ -201,13 +206,15 @@ def diagnose(
     case = period.present
     findings, not_judged = _run_rules(case)
     findings = list(_without_repeats(sorted(over_time(period, findings), key=_rank)))
-    findings = health.unless_corrupt(findings)
+    harmless = [each for each in findings if is_harmless_defragmentation(period, each)]
+    findings = health.unless_corrupt([f for f in findings if f not in harmless])
     advice = advise(period, findings, listing_clients)
     findings = sorted(advice.findings, key=_rank)
     key_notes = list(_key_notes(case, findings))
     background = _background(evidence, findings, key_notes)
     notes = [*_context(case, findings), *background, *key_notes]
     notes = [*dict.fromkeys(notes), *period.notes(), *evidence.notes]
+    notes += (f"{each.title}." for each in harmless)
     has_log_finding = any(finding.kind == "raft-log" for finding in findings)
     forecast = "" if has_log_finding else filling_note(case)
     growth = "" if health.is_corrupt(findings) else growth_note(case, findings)
@@ -253,10 +260,20 @@ def _run_rules(case: Case) -> tuple[list[Finding], list[tuple[str, str]]]:
         except NotKnownError as unknown:
             not_judged.append((rule.subject, str(unknown)))
             continue
-        if finding is not None:
+        if finding is not None and _may_be_defragmentation(case, finding):
+            needed = "a garbage collection after the defragmentation"
+            not_judged.append((rule.subject, needed))
+        elif finding is not None:
             bases = {case.capture.estimated[name] for name in case.asked}
             findings.append(replace(finding, estimated=sorted(bases)))
     return findings, list(dict.fromkeys(not_judged))
+
+
+def _may_be_defragmentation(case: Case, finding: Finding) -> bool:
+    """Return whether a finding only asks about heap that a defragmentation explains."""
+    likeliest = [each.part for each in case.ledger.suspects[:1]]
+    is_rival = likeliest == [Part.DEFRAGMENTATION] and finding.kind != "defragmentation"
+    return is_rival and finding.steps == settle(case)
 
 
 def _rank(finding: Finding) -> tuple[Severity, float]:

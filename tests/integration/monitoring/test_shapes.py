@@ -408,3 +408,28 @@ def test_spike_finding_reports_the_highest_rss_sampled_during_the_spike():
     )
     found = miniet.diagnose(merge([series.series_part("x", samples, History())]))
     assert size(highest) in found.findings[0].title
+
+
+@pytest.mark.parametrize(
+    ("backend_mib", "limit", "is_killed", "found"),
+    [
+        (500, 0, False, []),
+        (500, 8192, False, []),
+        (500, 1300, False, ["defragmentation"]),
+        (500, 0, True, ["defragmentation"]),
+        (20, 0, False, ["spike"]),  # too small a backend to explain the rise
+    ],
+)
+def test_defragmentation_is_a_finding_only_if_it_risked_an_oom_kill(
+    backend_mib, limit, is_killed, found
+):
+    def load(now):
+        return Load(
+            database_bytes=backend_mib * MIB,
+            hidden_bytes=600 * MIB * (now == AT),
+            defragments=now == AT,
+            restarts=is_killed and now == AT + STEP,
+        )
+
+    causes = {"defragmentation", "spike"}
+    assert [k for k in kinds(diagnose(load, limit=limit)) if k in causes] == found

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from math import inf
 
 from miniet.common.units import MIB, counted, duration, size, utc
 from miniet.diagnosis.doctor.case import Case, NotKnownError
@@ -15,7 +16,7 @@ from miniet.diagnosis.doctor.episodes import Episode, Kill, Shape, is_near_limit
 from miniet.diagnosis.doctor.finding import Confidence, Finding, Severity, by_hand, run
 from miniet.diagnosis.doctor.findings import client as clients
 from miniet.diagnosis.doctor.findings import process, storage
-from miniet.diagnosis.doctor.findings.container import RAISE_LIMIT
+from miniet.diagnosis.doctor.findings.container import RAISE_LIMIT, highest_bytes
 from miniet.diagnosis.doctor.findings.operation import operation_finding
 from miniet.diagnosis.doctor.findings.raft import raft_log
 from miniet.diagnosis.doctor.operations import OPERATIONS
@@ -25,6 +26,7 @@ from miniet.diagnosis.doctor.remedies import lease_renewals
 from miniet.diagnosis.doctor.thresholds import (
     EXTRAPOLATION_MAX,
     HEALTHY_LOG_BYTES,
+    LIMIT_SHARE,
     RISE_BYTES_MIN,
     SOON_S,
 )
@@ -82,6 +84,20 @@ def over_time(period: Period, present: Sequence[Finding]) -> list[Finding]:
     if has_risen and not period.present.facts.keeps_released_heap:
         replaced.add("freed-heap")
     return found + [finding for finding in present if finding.kind not in replaced]
+
+
+def is_harmless_defragmentation(period: Period, finding: Finding) -> bool:
+    """Return whether a finding is about a defragmentation that risked no OOM kill.
+
+    The doctor itself advises defragmentations, and their peak is expected.
+    """
+    if finding.kind != OPERATIONS[Part.DEFRAGMENTATION].kind:
+        return False
+    is_fatal = any(kind_of(kill.episode) == finding.kind for kill in period.kills)
+    return not is_fatal and all(
+        highest_bytes(peak) < LIMIT_SHARE * (peak.ledger.limit_bytes or inf)
+        for peak in period.peaks
+    )
 
 
 def kind_of(episode: Episode) -> str:

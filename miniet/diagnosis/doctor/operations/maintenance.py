@@ -6,6 +6,7 @@ from miniet.common.units import counted, size, utc
 from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.doctor.operations.model import Activity, Operation
 from miniet.diagnosis.doctor.parts import Part
+from miniet.diagnosis.doctor.thresholds import FLOOR_BYTES, RECENT_S
 from miniet.memory.predict.limit import DEFRAGMENTED_COPIES
 
 
@@ -17,13 +18,26 @@ def _defragmentation(facts: Facts) -> Activity:
         return Activity()
     most = DEFRAGMENTED_COPIES * facts.batch_bytes
     is_current = is_running or any(map(facts.is_after_collection, ends))
-    may_be_held = is_current or (not ends and facts.may_be_recent(count))
+    may_be_recent = facts.may_be_recent(count) or _follows_compaction(facts)
+    may_be_held = is_current or (not ends and may_be_recent)
     return Activity(
         held_bytes_max=may_be_held * most,
         peak_bytes_max=facts.heap_factor * most,
         is_shown=True,
         is_current=is_current,
     )
+
+
+def _follows_compaction(facts: Facts) -> bool:
+    """Return whether a recent compaction has left no free pages in the backend.
+
+    No metric dates a defragmentation, but this shows one since that compaction.
+    """
+    compacted_s = facts.total("etcd_debugging_mvcc_db_compaction_last")
+    is_recent = compacted_s > 0 and facts.is_after_collection(compacted_s + RECENT_S)
+    counts = facts.counts
+    free = counts.backend_size_bytes - counts.backend_in_use_bytes
+    return is_recent and free < FLOOR_BYTES
 
 
 def _defragmentation_signs(facts: Facts) -> Iterator[str]:

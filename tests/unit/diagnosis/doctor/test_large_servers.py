@@ -115,7 +115,9 @@ def test_many_small_responses_do_not_lower_the_estimated_size_of_large_ranges():
 def test_defragmentation_spike_is_not_blamed_on_paginated_reads():
     data = PAGINATING | {"db": 100, "keys": 8000, "puts": 8000, "released": 330}
     assert first(scraped(**data)).kind == "large-ranges"
-    assert first(scraped(**data, defrags=1)).kind == "defragmentation"
+    diagnosis = miniet.diagnose(scraped(**data, defrags=1))
+    assert not diagnosis.findings
+    assert diagnosis.ledger.spike.suspects[0].part == "defragmentation"
 
 
 def test_heap_profile_showing_small_responses_rules_out_large_ranges():

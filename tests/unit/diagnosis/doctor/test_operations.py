@@ -7,6 +7,7 @@ import pytest
 
 import miniet
 from miniet.common.units import MIB
+from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.doctor.finding import Severity
 from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.evidence.key_sizes import KeyTally
@@ -105,8 +106,51 @@ def test_doctor_uses_the_cumulative_column_of_pprof_top_to_find_callers():
 
 def test_heap_is_attributed_to_a_defragmentation_running_at_the_last_gc():
     evidence = scraped(**RESTARTED, live=250, db=200, keys=2000, defrags=1)
-    assert causes(logged(evidence, defragment=9001)) == [("defragmentation", "likely")]
-    assert "defragmentation" not in dict(causes(logged(evidence, defragment=100)))
+    recent, old = (miniet.diagnose(logged(evidence, defragment=s)) for s in (9001, 100))
+    assert recent.ledger.size(Part.DEFRAGMENTATION) > 200 * MIB
+    assert not recent.findings
+    assert not old.ledger.size(Part.DEFRAGMENTATION)
+
+
+def with_limit(evidence, mib):
+    configuration = replace(evidence.configuration, memory_limit_bytes=mib * MIB)
+    return replace(evidence, configuration=configuration)
+
+
+@pytest.mark.parametrize(
+    ("age_s", "free_mib", "is_recent"),
+    [(60, 0, True), (8000, 0, False), (60, 50, False)],
+)
+def test_recent_compaction_without_free_pages_dates_a_defragmentation(
+    age_s, free_mib, is_recent
+):
+    series = {
+        "etcd_debugging_mvcc_db_compaction_last": STARTED_S + 9000 - age_s,
+        "etcd_mvcc_db_total_size_in_bytes": (200 + free_mib) * MIB,
+    }
+    evidence = scraped(
+        **RESTARTED, live=250, db=200, keys=2000, defrags=1, series=series
+    )
+    diagnosis = miniet.diagnose(evidence)
+    assert bool(diagnosis.findings) != is_recent
+    assert ("unexplained memory" in dict(diagnosis.not_judged)) == is_recent
+
+
+def test_backup_of_a_backend_that_has_shrunk_since_is_not_taken_for_ranges():
+    chunks = {'grpc_server_msg_sent_total{grpc_method="Snapshot"}': 1000 * 32}
+    shrunk = {"db": 100, "keys": 8000, "puts": 8000, "released": 330, "defrags": 1}
+    evidence = scraped(**shrunk, backups=1, sent=1000 * MIB, ranges=3, series=chunks)
+    assert Facts(evidence).range_bytes == 0
+
+
+@pytest.mark.parametrize(("defrags", "found"), [(1, []), (0, ["memory-limit"])])
+def test_mapped_pages_of_a_defragmented_backend_do_not_count_towards_the_limit(
+    defrags, found
+):
+    evidence = with_limit(scraped(defrags=defrags), 400)
+    process = replace(evidence.capture.process, peak_resident_bytes=440 * MIB)
+    evidence = replace(evidence, capture=replace(evidence.capture, process=process))
+    assert list(dict(causes(evidence))) == found
 
 
 def test_small_past_defragmentation_produces_no_finding():
@@ -345,12 +389,15 @@ def test_doctor_uses_peer_metrics_to_explain_why_the_leader_sends_a_snapshot(
     assert causes(leader(series=series)) == [(kind, "likely")]
 
 
-def test_past_defragmentation_that_doubled_rss_is_not_rated_minor():
+def test_past_defragmentation_is_a_finding_only_if_it_came_close_to_the_limit():
     evidence = scraped(**RESTARTED, db=230, keys=2000, released=600, defrags=1)
-    assert (first(evidence).kind, first(evidence).severity) == (
-        "defragmentation",
-        Severity.COSTS,
-    )
+    for harmless in (evidence, with_limit(evidence, 2048)):
+        assert not causes(harmless)
+        assert "A defragmentation adds about" in miniet.diagnose(harmless).notes[-1]
+    findings = miniet.diagnose(with_limit(evidence, 640)).findings
+    assert ("defragmentation", Severity.COSTS) in [
+        (f.kind, f.severity) for f in findings
+    ]
 
 
 @pytest.mark.parametrize(
