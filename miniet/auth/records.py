@@ -26,7 +26,7 @@ class User:
     """
 
     name: str
-    password_hash: bytes = b""
+    password_hash: bytes = field(default=b"", repr=False)
     roles: list[str] = field(default_factory=list)
     has_no_password: bool = False
 

@@ -79,14 +79,18 @@ class Credentials:
         return f"{flags} {ASK_PASSWORD}" if is_stale else flags
 
     def access(
-        self, endpoint: Endpoint, environment: Mapping[str, str] = os.environ
+        self, endpoint: Endpoint, environment: Mapping[str, str] | None = None
     ) -> str:
         """Return the flags that every etcdctl command for this server needs.
 
         For example `--endpoints=https://db:2379 --cacert=ca.pem`. Flags that are
         already set by an `ETCDCTL_*` variable are left out, because etcdctl refuses a
         flag that is set twice. The password is left out, too: etcdctl asks for it.
+
+        Args:
+            environment: the shell's variables; by default those of this process.
         """
+        environment = os.environ if environment is None else environment
         flags = {"endpoints": str(endpoint), "user": self.user}
         flags |= {name: getattr(self, name) for name in ("cacert", "cert", "key")}
         if self.insecure_skip_tls_verify:

@@ -180,14 +180,12 @@ class Etcdctl:
         return ["env", *prefix] if prefix else []
 
 
-def has_other_password(
-    user: str, password: str, environment: Mapping[str, str] = os.environ
-) -> bool:
+def has_other_password(user: str, password: str) -> bool:
     """Return whether etcdctl's variables would give `user` a different password."""
-    name, colon, inline = environment.get("ETCDCTL_USER", "").partition(":")
+    name, colon, inline = os.environ.get("ETCDCTL_USER", "").partition(":")
     if colon and name == user and inline != password:
         return True
-    return bool(user) and environment.get("ETCDCTL_PASSWORD", "") not in ("", password)
+    return bool(user) and os.environ.get("ETCDCTL_PASSWORD", "") not in ("", password)
 
 
 def flag_variable(program: str, flag: str) -> str:

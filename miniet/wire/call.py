@@ -1,7 +1,7 @@
 """`Call`: the headers that a client sends before the messages of a call."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 Header = tuple[bytes, bytes]
@@ -32,7 +32,7 @@ class Call:
     encoding: str
     timeout_s: float | None
     content_length: int | None
-    metadata: Mapping[str, str]
+    metadata: Mapping[str, str] = field(repr=False)
     names_proto: bool = False
 
 

@@ -9,7 +9,7 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from http import HTTPStatus
 
 TEXT = "text/plain; charset=utf-8"
@@ -25,7 +25,7 @@ class Request:
     path: str
     query: Mapping[str, Sequence[str]]
     """The decoded values of each parameter, in the order of the URL."""
-    headers: Mapping[str, str]
+    headers: Mapping[str, str] = field(repr=False)
     """Header values by lowercase name. A repeated header keeps its first value."""
     body: bytes = b""
     peer: str = ""

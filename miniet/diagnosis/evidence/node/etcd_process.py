@@ -40,8 +40,8 @@ class EtcdProcess:
     """An etcd process on this machine, or in the collector's copy of a host."""
 
     pid: int
-    words: tuple[str, ...] = ()
-    """The command line, without the program."""
+    words: tuple[str, ...] = field(default=(), repr=False)
+    """The command line, without the program. It may hold passwords."""
     variables: Mapping[str, str] | None = field(default=None, repr=False)
     """The environment; None if the process belongs to another user."""
     backend_path: str | None = None
