@@ -1,7 +1,7 @@
 """Small modules that all layers share. They import nothing else from miniet.
 
 - Storage: `checksum`, `dict_like`, `keys`, `protowire`, `schema`, `steps`.
-- The operating system: `directories`, `system`.
+- The operating system: `directories`, `private_files`, `system`.
 - Text: `commands`, `terminal`, `units`, `yaml_loader`.
 - Users' functions: `callbacks`.
 - This installation: `compiled`, `version`.

@@ -1,0 +1,54 @@
+"""Writes files that only their owner can read.
+
+Reports, captures, recordings and snapshots hold key names, client addresses or values.
+"""
+
+import os
+import shutil
+import stat
+from typing import IO, Any, Final
+
+from miniet.common.system import IS_UNIX
+
+_MODE: Final = 0o600
+
+
+def open_private(path: str | os.PathLike[str], mode: str = "w") -> IO[Any]:
+    """Open a file for writing, with permissions 0600. Text is UTF-8.
+
+    An existing file gets these permissions before its contents change. A symlink is
+    followed, and a pipe or a device keeps its permissions.
+
+    Raises:
+        OSError: the file cannot be written, or belongs to another user.
+    """
+    if "b" in mode:
+        return open(path, mode, opener=_open)
+    return open(path, mode, encoding="utf-8", newline="", opener=_open)
+
+
+def write_private(path: str | os.PathLike[str], text: str) -> None:
+    """Write a whole text file; see `open_private`."""
+    with open_private(path) as file:
+        file.write(text)
+
+
+def copy_private(source: os.PathLike[str], target: os.PathLike[str]) -> None:
+    """Copy a file's contents; see `open_private`."""
+    with open(source, "rb") as original, open_private(target, "wb") as copy:
+        shutil.copyfileobj(original, copy)
+
+
+def _open(path: str, flags: int) -> int:
+    # Truncate last, so that a file that cannot be made private keeps its contents.
+    fd = os.open(path, flags & ~os.O_TRUNC, _MODE)
+    try:
+        if stat.S_ISREG(os.fstat(fd).st_mode):
+            if IS_UNIX:
+                os.fchmod(fd, _MODE)
+            if flags & os.O_TRUNC:
+                os.ftruncate(fd, 0)
+    except OSError as error:
+        os.close(fd)
+        raise OSError(error.errno, error.strerror, path) from None
+    return fd
