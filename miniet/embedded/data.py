@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-import shutil
 from collections.abc import Iterable, Mapping
 from contextlib import closing
 from pathlib import Path
@@ -15,6 +14,7 @@ from miniet.backend import import_bolt_file, is_bolt_file, open_tree_file
 from miniet.common import schema
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.keys import prefix_range, to_bytes
+from miniet.common.private_files import copy_private, open_private
 from miniet.common.system import sync_file
 from miniet.embedded.arguments import decode_pairs, encode_pairs
 from miniet.errors import DataError, RequestError
@@ -110,8 +110,7 @@ class RootClient:
         try:
             with TemporaryDirectory(parent=str(path.parent)) as directory:
                 partial = Path(directory, "snapshot")
-                with await asyncio.to_thread(partial.open, "wb") as file:
-                    os.fchmod(file.fileno(), 0o600)
+                with await asyncio.to_thread(open_private, partial, "wb") as file:
                     async for part in parts:
                         file.write(part.blob)
                     file.flush()
@@ -135,7 +134,7 @@ def restore(snapshot: Path, database: Path) -> None:
     """
     from miniet.memory.datadir.snapshot_checksum import verify_checksum
 
-    shutil.copyfile(snapshot, database)
+    copy_private(snapshot, database)
     try:
         if not is_bolt_file(database):
             raise DataError("the file is not an etcd snapshot, or is truncated")

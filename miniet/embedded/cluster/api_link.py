@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from miniet.common.directories import TemporaryDirectory
+from miniet.common.private_files import open_private
 from miniet.common.system import sync_file
 from miniet.embedded.cluster import status
 from miniet.embedded.gate_faults import GateFaults
@@ -127,8 +128,7 @@ class _Api:
     def save(self, path: Path) -> None:
         with TemporaryDirectory(parent=str(path.parent)) as directory:
             partial = Path(directory, "snapshot")
-            with partial.open("wb") as file:
-                os.fchmod(file.fileno(), 0o600)
+            with open_private(partial, "wb") as file:
                 file.writelines(part.blob for part in self._client.snapshot())
                 file.flush()
                 sync_file(file.fileno())

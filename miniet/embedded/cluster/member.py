@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from miniet.clock import monotonic
+from miniet.common.private_files import open_private
 from miniet.embedded.cluster.api_link import ApiLink
 from miniet.embedded.cluster.status import MemberStatus, read_release
 from miniet.embedded.controls import Controls
@@ -207,7 +208,7 @@ class Member(Controls):
                 "a current member from cluster.members"
             )
         self.kill()  # releases the resources of a crashed process
-        with open(self.log_path, "wb") as log:
+        with open_private(self.log_path, "wb") as log:
             process = self._process = Process(
                 [*self._command, f"--data-dir={self.data_dir}"],
                 self._process_group,

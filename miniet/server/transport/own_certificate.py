@@ -3,7 +3,6 @@
 They encrypt the traffic, but a client can verify one only if it is given the file.
 """
 
-import os
 from collections.abc import Iterable
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
@@ -13,6 +12,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from miniet.clock import time
+from miniet.common.private_files import open_private
 from miniet.server.settings.config import Config
 from miniet.server.transport.client_certificates import import_x509
 
@@ -55,8 +55,8 @@ def own_certificate(
         certificate, private = _make(x509, hosts, validity_years)
         cert.write_bytes(certificate)
         key.unlink(missing_ok=True)
-        with open(os.open(key, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as f:
-            f.write(private)
+        with open_private(key, "xb") as file:
+            file.write(private)
     return str(cert), str(key)
 
 
