@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 import click
 
 from miniet.cli.errors import give_up
+from miniet.common.private_files import write_private
 from miniet.common.terminal import escape
 
 if TYPE_CHECKING:
@@ -48,7 +49,7 @@ def save_report(page: "Page", path: Path) -> None:
     from miniet.diagnosis.report.html.writer import chart_warning, write_page
 
     try:
-        path.write_text(write_page(page), "utf-8")
+        write_private(path, write_page(page))
     except OSError as error:
         give_up(OSError(error.errno, error.strerror, str(path)))
     if warning := chart_warning(page):

@@ -14,6 +14,7 @@ from miniet.cli.signals import exit_on_signals
 from miniet.cli.target import choose_endpoint, is_path, progress, read_files
 from miniet.client import Credentials, EtcdClient
 from miniet.common.directories import TemporaryDirectory
+from miniet.common.private_files import open_private
 from miniet.common.terminal import escape
 from miniet.common.units import counted, duration, number, size
 from miniet.diagnosis.evidence.endpoint.capture import own_capture
@@ -164,7 +165,7 @@ def _fetch(endpoint: str, credentials: Credentials, tally: PrefixTally) -> _Answ
         EtcdClient(endpoint, credentials=credentials) as client,
         exit_on_signals(),
         TemporaryDirectory() as directory,
-        open(f"{directory}/snapshot.db", "wb") as file,
+        open_private(f"{directory}/snapshot.db", "wb") as file,
     ):
         total = client.status().dbSize
         _say(

@@ -1,6 +1,7 @@
 """`miniet memory`: report a server's memory usage, watch it, or compare captures."""
 
 import json
+import pickle
 import time
 from datetime import datetime
 from pathlib import Path
@@ -18,6 +19,7 @@ from miniet.cli.reading import (
 )
 from miniet.cli.target import is_path, read_files, targets
 from miniet.client import ClientError, Credentials
+from miniet.common.private_files import open_private
 from miniet.common.terminal import escape
 from miniet.common.units import parse_seconds
 from miniet.diagnosis.doctor.ledger import Ledger
@@ -189,7 +191,8 @@ def capture(
             reading, snapshot = read_snapshot(
                 reader.target, credentials=credentials, label=label
             )
-            snapshot.dump(str(snapshot_path))
+            with open_private(snapshot_path, "wb") as output:
+                pickle.dump(snapshot, output)  # the format of `Snapshot.dump`
             click.echo(escape(f"Saved a tracemalloc snapshot to {snapshot_path}."))
         else:
             reading, _ = reader.read(label)

@@ -23,6 +23,7 @@ from miniet.cli.signals import exit_on_signals
 from miniet.cli.trace_data import isolated
 from miniet.client.endpoint import DEFAULT_PORT
 from miniet.common.compiled import INTERPRETED_VARIABLE, SET_BY_RESTART
+from miniet.common.private_files import open_private
 from miniet.common.terminal import escape
 from miniet.embedded.server import Server
 from miniet.errors import MinietError
@@ -240,7 +241,7 @@ def _check_before_run(config: Config, program: list[str], report: Path | None) -
             # Fail now if the report file cannot be created. click checks only that an
             # existing file is writable.
             if not report.exists():
-                report.touch()
+                open_private(report).close()
                 report.resolve().unlink()
         except OSError as error:
             raise StartError(f"cannot write {report}: {error.strerror}") from None

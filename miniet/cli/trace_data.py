@@ -1,7 +1,6 @@
 """Keeps `miniet trace` from changing a real etcd's files or contacting its peers."""
 
 import os
-import shutil
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import replace
@@ -9,6 +8,7 @@ from pathlib import Path
 
 from miniet.backend import BackendDamagedError, is_bolt_file, open_tree_file
 from miniet.common.directories import TemporaryDirectory
+from miniet.common.private_files import copy_private
 from miniet.common.schema import CLUSTER_BUCKET, CLUSTER_VERSION_KEY, MEMBERS_BUCKET
 from miniet.common.units import size
 from miniet.memory.datadir.place import Place, has_lost_database
@@ -140,4 +140,4 @@ def _copy_files(source: Path, target: Path) -> None:
     target.mkdir(parents=True)
     for path in source.glob("*"):
         if path.name.endswith(("db", ".snap", ".wal")):
-            shutil.copyfile(path, target / path.name)
+            copy_private(path, target / path.name)

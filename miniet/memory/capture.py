@@ -8,6 +8,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any, Self
 
+from miniet.common.private_files import write_private
 from miniet.common.terminal import escape
 from miniet.common.units import counted, size
 from miniet.memory import records
@@ -149,7 +150,7 @@ class Capture:
         Raises:
             OSError: the file cannot be written.
         """
-        Path(path).write_text(json.dumps(self.to_json(), indent=1) + "\n")
+        write_private(path, json.dumps(self.to_json(), indent=1) + "\n")
 
     @classmethod
     def load(cls, path: str | os.PathLike[str]) -> Self:

@@ -9,7 +9,9 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from miniet.client import ClientError, EtcdClient
+from miniet.client.endpoint import without_userinfo
 from miniet.common.directories import TemporaryDirectory
+from miniet.common.private_files import open_private
 from miniet.embedded.cluster.ports import free_ports, release_ports
 from miniet.embedded.hosting.process import Process, ProcessGroup
 from miniet.errors import MinietError
@@ -41,8 +43,9 @@ def check_command(command: Sequence[str]) -> None:
     """Raise `CommandError` if a command could affect an existing server or its data."""
     if _ENDPOINT.fullmatch(command[0]):
         raise CommandError(
-            f"{command[0]} looks like an endpoint. This check deletes data and can "
-            "crash a server, so it starts its own; pass a program, as in `-- etcd`"
+            f"{without_userinfo(command[0])} looks like an endpoint. This check "
+            "deletes data and can crash a server, so it starts its own; pass a "
+            "program, as in `-- etcd`"
         )
     for word in command[1:]:
         if found := _FORBIDDEN.match(word):
@@ -108,7 +111,7 @@ class ServerProcess:
         group = ProcessGroup()
         self._running.callback(group.close)
         try:
-            with self._log.open("wb") as log:
+            with open_private(self._log, "wb") as log:
                 process = self._process = Process(self._command, group.id, output=log)
         except MinietError as error:
             reason = getattr(error.__cause__, "strerror", error)

@@ -7,9 +7,9 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import cached_property
 from html import escape
-from pathlib import Path
 from typing import Any
 
+from miniet.common.private_files import write_private
 from miniet.memory.capture import Capture
 from miniet.memory.components import Component
 from miniet.trace.end import TraceEnd
@@ -162,7 +162,7 @@ class MemoryTrace:
         from miniet.diagnosis.report.html.writer import write_page
         from miniet.trace.page import page_of
 
-        Path(path).write_text(write_page(page_of(result_of(self))), "utf-8")
+        write_private(path, write_page(page_of(result_of(self))))
 
     def __getitem__(self, name: str) -> int:
         name = _OTHER_NAMES.get(name, name)

@@ -4,11 +4,11 @@ Source: etcd v3.4.9 wal/repair.go.
 """
 
 import os
-import shutil
 from dataclasses import dataclass
 from pathlib import Path
 
 from miniet.common.directories import sync_directory
+from miniet.common.private_files import copy_private
 from miniet.common.system import sync_data, sync_file
 from miniet.wal.errors import TornWriteError
 from miniet.wal.reader import RecordReader
@@ -57,7 +57,7 @@ def repair(directory: str | os.PathLike[str]) -> RepairReport | None:
 
 def _cut(segment: SegmentFile, kept_bytes: int) -> RepairReport:
     broken_path = segment.path.with_name(segment.path.name + ".broken")
-    shutil.copyfile(segment.path, broken_path)
+    copy_private(segment.path, broken_path)
     with open(broken_path, "rb") as broken:
         sync_data(broken.fileno())
     sync_directory(segment.path.parent)

@@ -9,9 +9,9 @@ import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
-from pathlib import Path
 from typing import Any, Self
 
+from miniet.common.private_files import write_private
 from miniet.diagnosis.evidence.metrics import MetricSample
 from miniet.memory import records
 from miniet.memory.capture import Capture
@@ -636,4 +636,4 @@ class Evidence:
 
     def save(self, path: str | os.PathLike[str]) -> None:
         """Write a JSON file that `collect` reads."""
-        Path(path).write_text(json.dumps(self.to_json()) + "\n")
+        write_private(path, json.dumps(self.to_json()) + "\n")

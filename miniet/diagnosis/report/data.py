@@ -10,6 +10,7 @@ import os
 from pathlib import Path
 from typing import Any
 
+from miniet.common.private_files import write_private
 from miniet.diagnosis.report.run import Run
 from miniet.memory import records
 
@@ -46,7 +47,7 @@ def save(run: Run, path: str | os.PathLike[str]) -> None:
     Raises:
         OSError: the file cannot be written.
     """
-    Path(path).write_text(json.dumps(to_json(run), indent=1) + "\n", "utf-8")
+    write_private(path, json.dumps(to_json(run), indent=1) + "\n")
 
 
 def load(path: str | os.PathLike[str]) -> Run:

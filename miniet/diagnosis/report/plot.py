@@ -11,6 +11,7 @@ from pathlib import Path
 from textwrap import fill
 from typing import TYPE_CHECKING, Any
 
+from miniet.common.private_files import open_private
 from miniet.common.units import KIB, MIB, size
 from miniet.compat.deprecated import keep_old_names
 from miniet.diagnosis.doctor.parts import Part
@@ -70,7 +71,10 @@ def save(run: Run, directory: str | os.PathLike[str]) -> list[Path]:
     paths = []
     for name, canvas in drawings(run):
         path = Path(directory) / f"{name}.png"
-        canvas.savefig(path, dpi=DPI, facecolor="white", metadata={"Software": None})
+        with open_private(path, "wb") as file:
+            canvas.savefig(
+                file, dpi=DPI, facecolor="white", metadata={"Software": None}
+            )
         paths.append(path)
     return paths
 

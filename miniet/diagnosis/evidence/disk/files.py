@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import IO
 
 from miniet.common.directories import TemporaryDirectory
+from miniet.common.private_files import open_private
 from miniet.diagnosis.evidence.disk.packed_data import PackedData
 from miniet.diagnosis.evidence.disk.places import Place
 from miniet.diagnosis.evidence.disk.skipped import Skipped
@@ -494,6 +495,6 @@ def _on_disk(file: IO[bytes], path: Path | None) -> Iterator[Path]:
         return
     with TemporaryDirectory() as folder:
         copy = Path(folder, "unpacked")
-        with copy.open("wb") as target:
+        with open_private(copy, "wb") as target:
             shutil.copyfileobj(file, target, _BUFFER_BYTES)
         yield copy

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from miniet.common.directories import TemporaryDirectory
+from miniet.common.private_files import open_private
 from miniet.diagnosis.evidence.disk.streams import Stream
 
 _MEMBER_FILE = re.compile(r"(.*)/member/((?:snap|wal)/[^/]+)", re.DOTALL)
@@ -36,7 +37,7 @@ class PackedData:
         copy = Path(self._copies[directory].name, "member", inside)
         try:
             copy.parent.mkdir(parents=True, exist_ok=True)
-            with copy.open("wb") as target:
+            with open_private(copy, "wb") as target:
                 shutil.copyfileobj(file, target)
         except BaseException:
             self._incomplete.add(directory)

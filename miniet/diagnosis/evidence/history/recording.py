@@ -18,8 +18,9 @@ from array import array
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, TextIO
+from typing import IO, Any
 
+from miniet.common.private_files import open_private
 from miniet.common.system import IS_UNIX, lock_file
 from miniet.diagnosis.evidence import series
 from miniet.diagnosis.evidence.errors import EvidenceError
@@ -133,8 +134,7 @@ class RecordingFile:
         kept, encoder = self._choose(), _Encoder()
         copy = self._path.with_name(f".{self._path.name}.thinned")
         copy.unlink(missing_ok=True)
-        with copy.open("x", encoding="utf-8", newline="") as file:
-            copy.chmod(self._path.stat().st_mode)
+        with open_private(copy, "x") as file:
             file.write(_line(_HEADER))
             for number, (record, _) in enumerate(self._read()):
                 if record is not None and number in kept:
@@ -249,8 +249,8 @@ def _starts_recording(path: Path) -> bool:
     return False
 
 
-def _open_locked(path: Path) -> TextIO:
-    file = path.open("a", encoding="utf-8", newline="")
+def _open_locked(path: Path) -> IO[str]:
+    file = open_private(path, "a")
     if IS_UNIX:
         try:
             lock_file(file.fileno())
