@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 from pathlib import Path
 from textwrap import fill
 
@@ -16,7 +17,7 @@ from miniet.cli.errors import give_up
 from miniet.cli.html_report import save_report
 from miniet.cli.signals import exit_on_signals
 from miniet.cli.structure_names import with_synonyms
-from miniet.cli.target import choose_endpoint
+from miniet.cli.target import choose_endpoint, drop_userinfo
 from miniet.cli.types import Duration
 from miniet.client import NO_CREDENTIALS
 from miniet.common.commands import join
@@ -28,10 +29,11 @@ from miniet.errors import MinietError
 from miniet.releases import ARTICLE_RELEASE
 from miniet.server.settings.flag import RELEASE
 from miniet.tools.lab import LabError, Options, Scenario, run_scenario, target_of
+from miniet.tools.lab.runner import check_run
 from miniet.tools.lab.scenarios import SCENARIOS
 from miniet.tools.lab.subject import Progress
 from miniet.tools.lab.summary import summary_page
-from miniet.tools.lab.target import Embedded
+from miniet.tools.lab.target import PREFIX, Embedded
 
 _WIDTH = 80
 
@@ -106,10 +108,12 @@ def list_scenarios() -> None:
 @click.option(
     "--target",
     default="embedded",
+    callback=lambda _context, _option, text: drop_userinfo(text),
     show_default=True,
     help=(
         "Server to run the experiment on: `embedded` starts miniet servers, the path "
-        "of an etcd binary starts etcd servers, and an endpoint uses a running server."
+        "of an etcd binary starts etcd servers, and an endpoint uses a running server "
+        "that holds no keys."
     ),
 )
 @click.option(
@@ -164,7 +168,7 @@ def list_scenarios() -> None:
 @click.option(
     "--yes",
     is_flag=True,
-    help="Do not ask before compacting or defragmenting a running server.",
+    help="Do not ask before writing to a running server.",
 )
 @click.option("--verbose", "-v", is_flag=True, help="Also print every stage.")
 def run_one(
@@ -193,19 +197,19 @@ def run_one(
         found = target_of(choose_endpoint(target, NO_CREDENTIALS), pid)
         if emulate and not isinstance(found, Embedded):
             raise LabError(f"--emulate requires --target=embedded, not {target}")
+        options = Options(
+            target=found,
+            scale=scale,
+            emulate=emulate or ARTICLE_RELEASE,
+            members=members or 0,
+            idle_s=60 * idle,
+            command=_command_line(),
+        )
         if not found.is_own and not yes:
+            check_run(scenario, options)
             _ask(scenario, target)
         with exit_on_signals(), _directory(directory), progress_line() as progress:
-            options = Options(
-                target=found,
-                scale=scale,
-                emulate=emulate or ARTICLE_RELEASE,
-                members=members or 0,
-                idle_s=60 * idle,
-                progress=progress,
-                command=_command_line(),
-            )
-            run = run_scenario(scenario, options)
+            run = run_scenario(scenario, replace(options, progress=progress))
         click.echo(err=True)
         if verbose:
             click.echo(text.render(run))
@@ -237,22 +241,14 @@ def _write_report(run: Run, directory: Path) -> None:
 
 
 def _ask(scenario: Scenario, endpoint: str) -> None:
-    """Print how the experiment affects the running server at `endpoint`.
-
-    Ask for confirmation if it affects the whole server, not only its own keys.
-    """
-    click.echo(
-        f"The experiment writes to {endpoint} under the prefix miniet-lab/ and "
-        "deletes its keys at the end.",
+    """Ask before the first write to the running server at `endpoint`."""
+    effects = f" It also {scenario.DISTURBS}." if scenario.DISTURBS else ""
+    click.confirm(
+        f"The experiment writes to {endpoint} under the prefix {PREFIX} and deletes "
+        f"its keys at the end.{effects} Continue?",
+        abort=True,
         err=True,
     )
-    if scenario.DISTURBS:
-        click.confirm(
-            f"The experiment also {scenario.DISTURBS}, which affects the whole "
-            "server. Continue?",
-            abort=True,
-            err=True,
-        )
 
 
 def _command_line() -> str:

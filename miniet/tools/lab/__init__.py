@@ -27,7 +27,7 @@ To write a scenario, add a module to `scenarios/` with
     DISTURBS = "compacts all history"        how it affects other users of the server
     MEMBERS = 1                              members of the cluster, if not --members
 
-    def need(scale: float) -> Need: ...      memory and disk, checked in advance
+    def need(scale: float) -> Need: ...      memory, disk and quota
 
     def run(lab: Lab) -> None:               the load, as plain code
         puts = lab.scaled(1_000)
@@ -44,7 +44,7 @@ To write a scenario, add a module to `scenarios/` with
 
 and add the module to `scenarios/__init__.py`. The lab skips and reports a setup that
 the target does not support, such as flags for a running server, so `explain` must work
-with any subset of the variants. Create all keys with `subject.key`: on a shared server,
+with any subset of the variants. Create all keys with `subject.key`: on a running server,
 it adds a prefix that the lab deletes at the end.
 
 Memory: the lab keeps a capture for each stage and timeline point, and a prediction and

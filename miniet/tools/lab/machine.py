@@ -4,13 +4,17 @@ import os
 import platform
 import shutil
 import tempfile
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from miniet.memory.available import available_memory_bytes
+from miniet.memory.predict.planned_member import pair_bytes
 from miniet.tools.lab.errors import LabError
 
 GIB = 1 << 30
+_KEY_BYTES_MAX = 256
+_COPY_FACTOR, _SPARE_BYTES = 1.5, 16 << 20
+"""Room for the pages that commits copy, and for the smallest workload of a scenario."""
 _MEMINFO = Path("/proc/meminfo")
 _CPUINFO = Path("/proc/cpuinfo")
 
@@ -23,10 +27,16 @@ class Need:
     """Resident memory without the backend's pages, which the kernel can reclaim."""
     disk_bytes: int
     """WAL and backend, with the second copy that a defragmentation makes."""
+    backend_bytes: int = 0
+    """The most that the workload adds to the backend of a running server."""
 
     def times(self, members: int) -> "Need":
         """Return the total need of `members` members, which all hold the same data."""
-        return Need(members * self.memory_bytes, members * self.disk_bytes)
+        return replace(
+            self,
+            memory_bytes=members * self.memory_bytes,
+            disk_bytes=members * self.disk_bytes,
+        )
 
     def check(self) -> None:
         """Check that this machine has enough memory and disk.
@@ -51,6 +61,12 @@ class Need:
 
     def __str__(self) -> str:
         return f"{_gib(self.memory_bytes)} of memory, {_gib(self.disk_bytes)} of disk"
+
+
+def stored_bytes(revisions: float, value_bytes: int) -> int:
+    """Return an upper bound on the backend's growth from that many revisions."""
+    pages = revisions * pair_bytes(_KEY_BYTES_MAX + value_bytes)
+    return round(_COPY_FACTOR * pages) + _SPARE_BYTES
 
 
 def describe() -> str:

@@ -21,9 +21,7 @@ from miniet.tools.lab.errors import LabError
 from miniet.tools.lab.figures import etcd_of, leaders
 from miniet.tools.lab.machine import Need
 from miniet.tools.lab.subject import Progress, Subject, SubjectContext
-from miniet.tools.lab.target import Embedded, Setup, Target
-
-PREFIX = "miniet-lab/"
+from miniet.tools.lab.target import PREFIX, Embedded, Running, Setup, Target
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -154,14 +152,14 @@ class Lab:
         return enter(Subject(setup, servers, context))
 
 
-def run_scenario(scenario: Scenario, options: Options) -> Run:
-    """Run an experiment and return its results.
+def check_run(scenario: Scenario, options: Options) -> None:
+    """Check, without writing, that an experiment can run.
 
     Raises:
         LabError: the machine is too small, the scale is not above 0, the idle time is
-            negative, or several members are requested with a running server.
-        StartError: a server does not start.
-        ClientError: a server rejected a request.
+            negative, or several members are requested with a running server. A running
+            server also must hold only the lab's keys, and have room in its quota.
+        ClientError: a running server does not respond.
     """
     if not 0 < options.scale < math.inf:
         raise LabError(f"--scale must be greater than 0, not {options.scale:g}")
@@ -173,8 +171,22 @@ def run_scenario(scenario: Scenario, options: Options) -> Run:
             "an experiment with several members cannot use a running server; pass "
             "--target=embedded or the path of an etcd binary"
         )
-    scenario.need(options.scale).times(members).check()
-    lab = Lab(options, members)
+    need = scenario.need(options.scale)
+    if isinstance(options.target, Running):
+        options.target.check(need.backend_bytes)
+    need.times(members).check()
+
+
+def run_scenario(scenario: Scenario, options: Options) -> Run:
+    """Run an experiment and return its results.
+
+    Raises:
+        LabError: `check_run` fails.
+        StartError: a server does not start.
+        ClientError: a server rejected a request.
+    """
+    check_run(scenario, options)
+    lab = Lab(options, options.members or scenario.MEMBERS)
     with lab.running:
         scenario.run(lab)
     findings = scenario.explain(lab.variants)
@@ -204,8 +216,6 @@ def _sources(lab: Lab, findings: Findings) -> Iterator[str]:
     """Yield notes on what was measured, predicted and skipped."""
     cluster = f" with {lab.members} members" if lab.members > 1 else ""
     yield f"Measured on {_target_text(lab.variants)}{cluster}."
-    if not lab.is_own_server:
-        yield "Totals include this server's other data."
     headings = (heading for table in findings.tables for heading in table.columns)
     if any("derived" in text for text in (*findings.verdict, *headings)):
         yield "Derived figures follow from the load, the flags and the WAL."

@@ -5,20 +5,26 @@ import re
 import shutil
 import subprocess
 from collections.abc import Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 from typing import Protocol
 
-from miniet.client import ClientError
+from miniet.client import ClientError, EtcdClient
 from miniet.client.endpoint import has_scheme
 from miniet.common.compiled import INTERPRETED_VARIABLE
+from miniet.common.keys import prefix_range
+from miniet.common.units import counted, size
 from miniet.compat.deprecated import moved_attribute, renamed_arguments
+from miniet.diagnosis.evidence.endpoint.health import read_backend
 from miniet.embedded.cluster.cluster import Cluster
 from miniet.releases import Release, release_of
 from miniet.tools.lab.errors import LabError
 
+PREFIX = "miniet-lab/"
+"""The prefix of the lab's keys on a running server."""
+_INSTEAD = "pass an empty server or the path of an etcd binary as --target"
 CATCH_UP_FLAG = "--snapshot-catchup-entries"
 """The flag for the number of entries that a truncation leaves in the raft log.
 
@@ -213,7 +219,7 @@ class Binary:
 
 
 class Running:
-    """An already running server, miniet or a real etcd, which others may be using."""
+    """An already running server, miniet or a real etcd, that holds no other data."""
 
     is_own = False
 
@@ -224,6 +230,22 @@ class Running:
         if setup.is_plain:
             return ""
         return f"{setup.name} needs flags that cannot be set on a running server"
+
+    def check(self, backend_bytes: int) -> None:
+        """Check, without writing, that the lab may add `backend_bytes` to the server.
+
+        Raises:
+            LabError: the server holds other keys, a member could reach its quota, or
+                either is unknown.
+            ClientError: the server does not respond.
+        """
+        with EtcdClient(self._server.endpoint) as client:
+            examined = client.status().header.member_id
+            _check_keys(client)
+            for member in client.members():
+                is_remote = examined != member.ID and member.clientURLs
+                url = member.clientURLs[0] if is_remote else self._server.endpoint
+                _check_quota(url, member.ID, backend_bytes)
 
     @renamed_arguments(profile="emulate")
     def start(
@@ -248,6 +270,38 @@ class RunningServer:
         raise LabError("the lab cannot restart a server that it did not start")
 
     start = stop = restart
+
+
+def _check_keys(client: EtcdClient) -> None:
+    first, end = prefix_range(PREFIX.encode())
+    others = ((b"\0", first), (end, b"\0"))
+    try:
+        count = sum(client.range(*each, count_only=True).count for each in others)
+    except ClientError as error:
+        raise LabError(
+            f"cannot check that {client.endpoint} holds no keys: {error}; {_INSTEAD}"
+        ) from error
+    if count:
+        raise LabError(
+            f"{client.endpoint} holds {counted(count, 'key')} outside {PREFIX}, and "
+            f"an experiment could harm its clients; {_INSTEAD}"
+        )
+
+
+def _check_quota(url: str, member_id: int, backend_bytes: int) -> None:
+    backend = None
+    with suppress(ClientError), EtcdClient(url) as client:
+        status = client.status()
+        if status.header.member_id == member_id:
+            backend = read_backend(client, status)
+    if backend is None:
+        raise LabError(f"cannot read the quota of member {member_id:x}; {_INSTEAD}")
+    if 0 < backend.quota_bytes < backend_bytes + backend.size_bytes:
+        raise LabError(
+            f"the experiment adds up to {size(backend_bytes)} to the backend of {url}, "
+            f"which has {size(backend.size_bytes)} and a quota of "
+            f"{size(backend.quota_bytes)}; pass a smaller --scale, or raise the quota"
+        )
 
 
 @contextmanager

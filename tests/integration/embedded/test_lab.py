@@ -187,12 +187,16 @@ class TestRunningServer:
 
     def test_experiment_removes_only_its_own_keys(self, server: miniet.Server) -> None:
         with EtcdClient(server.endpoint) as client:
-            client.put(b"mine", b"1")
+            client.put(b"miniet-lab/earlier-run", b"1")
             result = run(write_path, server.endpoint, 0.01)
             keys = [kv.key for kv in client.range(b"\0", b"\0").kvs]
-        assert keys == [b"mine"]
+        assert keys == [b"miniet-lab/earlier-run"]
         assert result.target.startswith("miniet ")
-        assert "Totals include this server's other data" in result.verdict[-1]
+
+    def test_server_with_other_keys_is_refused(self, server: miniet.Server) -> None:
+        server.load({"mine": "1"})
+        with pytest.raises(LabError, match="holds 1 key outside miniet-lab/"):
+            run(write_path, server.endpoint, 0.01)
 
     def test_variants_that_need_flags_are_skipped(self, server: miniet.Server) -> None:
         result = run(case_study, server.endpoint, 0.002)

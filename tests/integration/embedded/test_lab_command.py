@@ -58,6 +58,7 @@ def test_run_prints_the_verdict_and_leaves_a_report(
     left = directory / "miniet-lab-write-path"
     assert (left / "report.html").read_text().startswith("<!DOCTYPE html>")
     assert list(left.glob("*.png"))
+    assert {path.stat().st_mode & 0o777 for path in left.iterdir()} == {0o600}
     run = data.load(left / "run.json")
     assert run.scenario == "write-path"
     assert run.command == (
@@ -66,24 +67,62 @@ def test_run_prints_the_verdict_and_leaves_a_report(
     assert f"Full report: {left.name}/report.html" in result.stderr
 
 
+@pytest.mark.parametrize("answer", ["n\n", ""])
+@pytest.mark.parametrize("name", ["write-path", "expensive-range"])
 def test_existing_server_is_not_written_to_without_confirmation(
-    directory: Path, server: miniet.Server
+    directory: Path, server: miniet.Server, name: str, answer: str
 ) -> None:
-    result = lab("run", "write-path", f"--target={server.endpoint}", answer="n\n")
+    with EtcdClient(server.endpoint) as client:
+        before = client.status().raftIndex
+        target = f"--target=http://me:hunter2@{server.endpoint}"
+        result = lab("run", name, target, "--scale=0.01", answer=answer)
+        assert client.status().raftIndex == before
     assert result.exit_code == 1
     assert "under the prefix miniet-lab/" in result.stderr
-    assert "compacts all history and defragments the backend" in result.stderr
-    with EtcdClient(server.endpoint) as client:
-        assert client.range(b"\0", b"\0").header.revision == 1
+    assert ("compacts all history" in result.stderr) == (name == "write-path")
+    assert "hunter2" not in result.output
     assert not list(directory.iterdir())
 
 
-def test_harmless_scenario_runs_without_confirmation_or_matplotlib(
-    directory, server, monkeypatch
-):
+@pytest.mark.parametrize("words", [[], ["--yes"]])
+@pytest.mark.parametrize(
+    ("options", "key", "error"),
+    [
+        ({}, "/app/config", "holds 1 key outside miniet-lab/"),
+        ({}, "miniet-lab0", "holds 1 key outside miniet-lab/"),
+        ({"users": {"app": "secret"}}, "", "cannot check that"),
+        ({"quota_backend_bytes": 64 << 20}, "", "and a quota of 64.0 MiB"),
+    ],
+)
+def test_server_that_could_be_harmed_is_refused(directory, options, key, error, words):
+    with miniet.Server(**options) as server:
+        server.load({key: "1"} if key else {})
+        before = server.revision
+        target = f"--target={server.endpoint}"
+        result = lab("run", "expensive-range", target, *words, answer="y\n")
+        assert server.revision == before
+    assert result.exit_code == 2
+    assert error in result.stderr
+    assert "Continue?" not in result.stderr
+
+
+@pytest.mark.etcd
+def test_member_with_a_small_quota_is_found_through_another_member(directory):
+    with RealCluster(directory / "data") as cluster:
+        first, small, _ = cluster.members
+        small.stop()
+        result = lab("run", "backend", f"--target={first.endpoint}", "--yes")
+        assert "cannot read the quota of member" in result.stderr
+        small.flags = (*small.flags, f"--quota-backend-bytes={64 << 20}")
+        small.start()
+        result = lab("run", "backend", f"--target={first.endpoint}", "--yes")
+        assert "and a quota of 64.0 MiB" in result.stderr
+
+
+def test_confirmed_scenario_runs_without_matplotlib(directory, server, monkeypatch):
     monkeypatch.setitem(sys.modules, "matplotlib", None)
     result = lab("run", "expensive-range", f"--target={server.endpoint}",
-                 "--scale=0.01", "--verbose")  # fmt: skip
+                 "--scale=0.01", "--verbose", answer="y\n")  # fmt: skip
     assert result.exit_code == 0, result.output
     assert "Memory usage of range requests" in result.stdout
     assert "Contents" in result.stdout

@@ -36,10 +36,10 @@ def test_experiment_leaves_only_preexisting_data(
     endpoint: str, scenario: Scenario
 ) -> None:
     with EtcdClient(endpoint) as client:
-        client.put(b"somebody's", b"value")
+        client.put(b"miniet-lab/earlier-run", b"value")
         result = run(scenario, endpoint, 0.01)
         keys = [kv.key for kv in client.range(b"\0", b"\0").kvs]
-        assert keys == [b"somebody's"]
+        assert keys == [b"miniet-lab/earlier-run"]
         assert client.leases() == []
     assert all(
         not stage.name.startswith("restarted")

@@ -6,7 +6,7 @@ import pytest
 from click.testing import CliRunner
 
 import miniet
-from miniet.cli import main
+from miniet.cli.group import main
 
 
 @pytest.mark.parametrize(

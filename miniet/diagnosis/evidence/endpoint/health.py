@@ -207,6 +207,11 @@ def _backend(client: EtcdClient, status: Any) -> Backend | None:
     is_full = any(alarm.kind == "NOSPACE" for alarm in parse_alarms(status.errors))
     if status.raftAppliedIndex and not is_full:
         return None
+    return read_backend(client, status)
+
+
+def read_backend(client: EtcdClient, status: Any) -> Backend | None:
+    """Read a member's backend size and quota; None if it does not show its quota."""
     metrics = _fetch_metrics(client)  # before 3.6, the status has no quota
     quota = metrics.get("etcd_server_quota_backend_bytes") or status.dbSizeQuota
     in_use = metrics.get("etcd_mvcc_db_total_size_in_use_in_bytes") or status.dbSize

@@ -11,7 +11,7 @@ from miniet.common.units import size
 from miniet.diagnosis.report.run import Chart, Series, Stage, Table, Variant
 from miniet.tools.lab.charts import bar_charts
 from miniet.tools.lab.figures import leaders, peak_growth, stage_of
-from miniet.tools.lab.machine import GIB, Need
+from miniet.tools.lab.machine import GIB, Need, stored_bytes
 from miniet.tools.lab.runner import Findings, Lab
 from miniet.tools.lab.subject import Subject
 from miniet.tools.lab.tables import in_mib, table
@@ -41,6 +41,7 @@ def need(scale: float) -> Need:
     return Need(
         memory_bytes=round(0.3 * GIB + 0.6 * GIB * scale),
         disk_bytes=round(0.3 * GIB + 0.6 * GIB * scale),
+        backend_bytes=stored_bytes(KEYS * scale, VALUE_BYTES),
     )
 
 

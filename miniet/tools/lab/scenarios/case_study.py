@@ -32,7 +32,7 @@ from miniet.tools.lab.figures import (
     snapshot_count,
     stage_of,
 )
-from miniet.tools.lab.machine import GIB, Need
+from miniet.tools.lab.machine import GIB, Need, stored_bytes
 from miniet.tools.lab.runner import Findings, Lab
 from miniet.tools.lab.subject import Subject
 from miniet.tools.lab.tables import in_mib, table
@@ -70,6 +70,7 @@ def need(scale: float) -> Need:
     return Need(
         memory_bytes=round(0.3 * GIB + 2.8 * GIB * scale),
         disk_bytes=round(0.5 * GIB + 3.3 * GIB * scale),
+        backend_bytes=stored_bytes(PUTS * scale, VALUE_BYTES),
     )
 
 

@@ -20,7 +20,7 @@ from miniet.tools.lab.figures import (
     peak_growth,
     stage_of,
 )
-from miniet.tools.lab.machine import GIB, Need
+from miniet.tools.lab.machine import GIB, Need, stored_bytes
 from miniet.tools.lab.runner import Findings, Lab
 from miniet.tools.lab.subject import Subject
 from miniet.tools.lab.tables import in_mib, table
@@ -57,6 +57,7 @@ def need(scale: float) -> Need:
     return Need(
         memory_bytes=round(0.3 * GIB + 2.7 * GIB * scale),
         disk_bytes=round(0.3 * GIB + 0.3 * GIB * scale),
+        backend_bytes=stored_bytes(KEYS * scale, VALUE_BYTES),
     )
 
 

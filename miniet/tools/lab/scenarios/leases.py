@@ -12,7 +12,7 @@ from miniet.memory.components import Component
 from miniet.tools.lab.charts import cost_charts
 from miniet.tools.lab.costs import Cost, cost_columns, cost_of, method_of
 from miniet.tools.lab.figures import counts_of, leaders
-from miniet.tools.lab.machine import GIB, Need
+from miniet.tools.lab.machine import GIB, Need, stored_bytes
 from miniet.tools.lab.runner import Findings, Lab
 from miniet.tools.lab.subject import Subject
 from miniet.tools.lab.tables import table
@@ -36,6 +36,7 @@ def need(scale: float) -> Need:
     return Need(
         memory_bytes=round(0.3 * GIB + 0.4 * GIB * scale),
         disk_bytes=round(0.2 * GIB + 0.1 * GIB * scale),
+        backend_bytes=stored_bytes(2 * LEASES * sum(KEYS_EACH) * scale, 0),
     )
 
 

@@ -25,7 +25,7 @@ from miniet.tools.lab.figures import (
     log_source,
     snapshot_period,
 )
-from miniet.tools.lab.machine import GIB, Need
+from miniet.tools.lab.machine import GIB, Need, stored_bytes
 from miniet.tools.lab.runner import Findings, Lab
 from miniet.tools.lab.sawtooth import entries_written, put_across_snapshots
 from miniet.tools.lab.tables import table
@@ -65,6 +65,7 @@ def need(scale: float) -> Need:
     return Need(
         memory_bytes=round(0.3 * GIB + 0.3 * GIB * scale),
         disk_bytes=round(0.5 * GIB + 1.0 * GIB * scale),
+        backend_bytes=stored_bytes(STAGES * PUTS_PER_STAGE * scale, KIB),
     )
 
 

@@ -13,7 +13,7 @@ from miniet.memory.components import Component
 from miniet.tools.lab.charts import cost_charts
 from miniet.tools.lab.costs import Cost, cost_columns, cost_of, method_of
 from miniet.tools.lab.figures import counts_of, has_stage, leaders
-from miniet.tools.lab.machine import GIB, Need
+from miniet.tools.lab.machine import GIB, Need, stored_bytes
 from miniet.tools.lab.runner import Findings, Lab
 from miniet.tools.lab.subject import Subject
 from miniet.tools.lab.tables import table
@@ -44,9 +44,11 @@ _KEYS_MIN = 100  # At least the number of puts per txn, so that no txn puts a ke
 
 def need(scale: float) -> Need:
     """Budget a few KiB per key in a traced server, including tracemalloc's tables."""
+    revisions = 2 * KEYS * len(KEY_LENGTHS) + HISTORY_KEYS * (REVISIONS + FREE_SLOTS)
     return Need(
         memory_bytes=round(0.3 * GIB + 0.3 * GIB * scale),
         disk_bytes=round(0.2 * GIB + 0.3 * GIB * scale),
+        backend_bytes=stored_bytes(revisions * scale, len(_VALUE)),
     )
 
 

@@ -18,7 +18,7 @@ from miniet.tools.lab.charts import bar_charts, cost_charts
 from miniet.tools.lab.costs import Cost, cost_columns, method_of
 from miniet.tools.lab.figures import counts_of, leaders, peak_growth, stage_of
 from miniet.tools.lab.fit import Fit, fit
-from miniet.tools.lab.machine import GIB, Need
+from miniet.tools.lab.machine import GIB, Need, stored_bytes
 from miniet.tools.lab.runner import Findings, Lab
 from miniet.tools.lab.subject import Subject
 from miniet.tools.lab.tables import table
@@ -61,6 +61,7 @@ def need(scale: float) -> Need:
     return Need(
         memory_bytes=round(0.4 * GIB + 0.5 * GIB * scale),
         disk_bytes=round(0.2 * GIB + 0.1 * GIB * scale),
+        backend_bytes=stored_bytes(EVENTS * scale, EVENT_BYTES),
     )
 
 

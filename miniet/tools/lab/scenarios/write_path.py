@@ -14,7 +14,7 @@ from miniet.memory.counts import Counts
 from miniet.tools.lab.charts import bar_charts, cost_charts
 from miniet.tools.lab.costs import Cost, cost_columns, cost_of, method_of
 from miniet.tools.lab.figures import counts_of, leaders, log_source, stage_of
-from miniet.tools.lab.machine import GIB, Need
+from miniet.tools.lab.machine import GIB, Need, stored_bytes
 from miniet.tools.lab.runner import Findings, Lab
 from miniet.tools.lab.tables import table
 from miniet.tools.lab.target import Setup
@@ -51,6 +51,7 @@ def need(scale: float) -> Need:
     return Need(
         memory_bytes=round(0.3 * GIB + 0.1 * GIB * scale),
         disk_bytes=round(0.3 * GIB + 0.1 * GIB * scale),
+        backend_bytes=stored_bytes(PUTS * scale, VALUE_BYTES),
     )
 
 
