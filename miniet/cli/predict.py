@@ -65,7 +65,7 @@ _ONE_SOURCE = (
 _LOG_FLAGS = {"snapshot_count": SNAPSHOT_COUNT, "catch_up": CATCH_UP}
 """The etcd flag that corresponds to each raft log field of `Workload`."""
 _HELP = {
-    "puts": "Number of puts, spread evenly over the keys.",
+    "puts": "Number of puts, spread evenly over the keys; each key gets at least one.",
     "keys": "Number of distinct keys. [default: 1]",
     "key_size": "Size of each key in bytes. [default: 16]",
     "value_size": "Size of each value in bytes. [default: 128]",
@@ -339,11 +339,6 @@ def _notes(subject: "_Load | _Captured") -> Iterator[str]:
                 "This limit holds only once new writes have truncated the raft log: "
                 "the first restart with new flags still reads the present WAL."
             )
-    elif (keys := subject.workload.keys) > max(1, subject.workload.puts):
-        yield (
-            f"This result has {subject.workload.puts:,} of the {keys:,} keys, "
-            f"because each key needs a put. To include all, pass --puts={keys} or more."
-        )
     is_changed = given.get(CATCH_UP, str(CATCHUP_ENTRIES)) != str(CATCHUP_ENTRIES)
     if is_changed and not subject.profile.release.catch_up_flag:
         yield (
@@ -390,12 +385,12 @@ class _Load:
         peer_count: int | None,
     ) -> Self:
         workload = replace(Workload.load(file) if file else Workload(), **given)
-        if workload == Workload():
+        profile = profile_of(name or DEFAULT_RELEASE)
+        if len([*workload.stages(profile)]) == 1:  # only the empty server
             raise ValueError("nothing to predict: pass --puts, --server or --data")
         if workload.snapshot_count:
             flags = {**flags, "snapshot-count": str(workload.snapshot_count)}
         flags = {**flags, "snapshot-catchup-entries": str(workload.catch_up)}
-        profile = profile_of(name or DEFAULT_RELEASE)
         return cls(workload, profile, flags, peer_count or 0)
 
     @property

@@ -22,6 +22,7 @@ RESTS = (("after 1 min", 60.0), ("after 6 min", 300.0))
 """The final idle stages, as (name, seconds). Go returns freed memory to the OS during
 the second one."""
 AT_LEAST_ONE = ("keys", "key_size", "puts_per_txn", "in_flight", "quota_backend_bytes")
+_OF_KEYS = ("value_size", "puts_per_txn", "ranges", "deletes")
 SIZES = ("_size", "_bytes")
 """Name suffixes of the settings that are sizes in bytes, which may be written as
 `1MiB`."""
@@ -59,6 +60,7 @@ class Workload:
     """
 
     puts: int = 0
+    """The puts that were asked for; see `put_count`."""
     keys: int = 1
     key_size: int = 16
     value_size: int = 128
@@ -145,8 +147,20 @@ class Workload:
                 "gRPC messages are limited to 2 GiB; lower value_size or puts_per_txn"
             )
 
+    @property
+    def put_count(self) -> int:
+        """The number of puts: at least one for each key, if there are several keys."""
+        return max(self.puts, self.keys) if self.keys > 1 else self.puts
+
     def stages(self, profile: Profile) -> Iterator[PlannedStage]:
-        """Yield the stages of the load under one etcd release."""
+        """Yield the stages of the load under one etcd release.
+
+        Raises:
+            ValueError: a setting needs keys that the load does not put.
+        """
+        for name in () if self.put_count else _OF_KEYS:
+            if getattr(self, name) != getattr(Workload(), name):
+                raise ValueError(f"{name} has no effect without keys; set keys or puts")
         member = PlannedMember(
             profile,
             snapshot_count=self.snapshot_count or None,
@@ -173,16 +187,16 @@ class Workload:
         if counts.backend_size_bytes > self.quota_backend_bytes:
             flags["quota-backend-bytes"] = -(-counts.backend_size_bytes // GIB) * GIB
         request = request_bytes(self.key_size + self.value_size, self.puts_per_txn)
-        if self.puts and request > MAX_REQUEST_BYTES:
+        if self.put_count and request > MAX_REQUEST_BYTES:
             flags["max-request-bytes"] = request
-        if self.puts and self.puts_per_txn > MAX_TXN_OPS:
+        if self.put_count and self.puts_per_txn > MAX_TXN_OPS:
             flags["max-txn-ops"] = self.puts_per_txn
         return flags
 
     def _acts(
         self, member: PlannedMember
     ) -> Iterator[tuple[str, int, Callable[[], None]]]:
-        response = min(self.puts, self.keys) * (self.key_size + self.value_size)
+        response = self.keys * (self.key_size + self.value_size)
         yield (
             "connected",
             self.connections > 1,
@@ -193,7 +207,7 @@ class Workload:
             self.leases,
             lambda: member.grant(self.leases, in_flight=self.in_flight),
         )
-        yield "loaded", self.puts, lambda: self._put(member)
+        yield "loaded", self.put_count, lambda: self._put(member)
         yield (
             "watching",
             self.streams or self.watchers or self.range_watchers,
@@ -211,7 +225,7 @@ class Workload:
 
     def _put(self, member: PlannedMember) -> None:
         member.put(
-            self.puts,
+            self.put_count,
             keys=self.keys,
             key_bytes=self.key_size,
             value_bytes=self.value_size,

@@ -42,8 +42,8 @@ def workload_limit(
 ) -> MemoryLimit:
     """Calculate the memory limit for `load`; see `memory_limit` for the arguments."""
     release, put_bytes = profile.release, load.key_size + load.value_size
-    entries = -(-load.puts // load.puts_per_txn)
-    request = request_bytes(put_bytes, min(load.puts, load.puts_per_txn))
+    entries = -(-load.put_count // load.puts_per_txn)
+    request = request_bytes(put_bytes, min(load.put_count, load.puts_per_txn))
     stages = {
         stage.name: replace(
             stage.counts,

@@ -34,17 +34,36 @@ def stages(*words: str) -> dict[str, Any]:
 
 @pytest.mark.parametrize("output", [(), ("--limit",), ("--json",)])
 @pytest.mark.parametrize(
-    ("puts", "has_note"),
-    [((), True), (("--puts=999",), True), (("--puts=1000",), False)],
+    ("puts", "is_same"), [((), True), (("--puts=9",), True), (("--puts=500k",), False)]
 )
-def test_keys_that_no_put_creates_get_a_note(puts, has_note, output):
-    result = predict("--keys=1000", *puts, *output)
-    assert result.exit_code == 0
-    assert ("pass --puts=1000" in " ".join(result.output.split())) == has_note
+def test_each_key_gets_at_least_one_put(puts, is_same, output):
+    one_each = predict("--keys=100k", "--puts=100k", *output)
+    assert one_each.exit_code == 0
+    assert (predict("--keys=100k", *puts, *output).output == one_each.output) == is_same
 
 
-def test_workload_without_keys_gets_no_note_about_them():
-    assert "--puts" not in predict("--leases=10").output
+def test_keys_option_replaces_the_puts_that_a_file_implies(tmp_path):
+    (file := tmp_path / "load.toml").write_text('keys = "100k"')
+    assert stages(f"--workload={file}", "--keys=10") == stages("--keys=10")
+
+
+@pytest.mark.parametrize(
+    ("words", "error"),
+    [
+        ("--value-size=1MiB", "value_size has no effect without keys"),
+        ("--watchers=5 --ranges=8", "ranges has no effect without keys"),
+        ("--deletes=1000", "deletes has no effect without keys"),
+        ("--quota-backend-bytes=8GiB", "nothing to predict"),
+    ],
+)
+def test_setting_that_would_be_ignored_is_refused(words, error):
+    result = predict(*words.split(), "--limit")
+    assert result.exit_code == 2
+    assert error in result.output
+
+
+def test_workload_without_keys_stores_none():
+    assert list(stages("--leases=10")) == ["empty", "leases granted"]
 
 
 def test_case_study_prediction_fits_in_80_columns() -> None:
