@@ -20,6 +20,7 @@ from miniet.common.units import MIB, counted, duration, format_seconds
 from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.finding import How, Step, by_hand, run, run_at_server
 from miniet.diagnosis.doctor.retention import (
+    PEAK_SOURCES,
     SHORTEST_S,
     Retention,
     chosen_retention_s,
@@ -101,24 +102,19 @@ def regular_compaction(
         has_filled: whether the backend has reached its quota, or is close to it.
     """
     facts, floor = case.facts, duration(SHORTEST_S)
-    fitting = fitting or fitting_retention(case, 0)
-    change = Change("", reason=fitting.forecast, warning=fitting.warning)
+    fitting = fitting or fitting_retention(case, 0, 0)
+    warning = fitting.warning(has_filled=has_filled)
+    change = Change("", reason=fitting.forecast, warning=warning)
     value, chosen_s = format_seconds(fitting.seconds), chosen_retention_s(case)
     remedy = "write less or raise the quota" if has_filled else "write less"
-    if_too_much = f" If that is too much, {remedy}."
-    last_resort = "" if fitting.warning else if_too_much
+    last_resort = "" if warning else f" If that is too much, {remedy}."
     if case.evidence.context.kubernetes:
         check = f"should compact every {floor}: check its --etcd-compaction-interval."
         text = "" if facts.compacts_regularly else f"kube-apiserver {check}"
     elif text := _why_flags(case, fitting.seconds):
-        if has_filled and not fitting.warning:
-            # The advised retention may still be too long: data files show no write
-            # rate, and idle time lowers the mean. So tell the user what to check.
-            if fitting.seconds > SHORTEST_S:
-                remedy = f"lower the retention, down to {floor}; then {remedy}"
+        if not (fitting.is_measured or warning):
             text += (
-                " History then spans up to twice the retention, which must fit the "
-                f"quota. If it does not, {remedy}."
+                f" To see whether a longer retention fits the quota, {PEAK_SOURCES}."
             )
         # Always set the mode. In revision mode, etcd would read the duration as a
         # huge number of revisions, and never compact.
@@ -131,9 +127,9 @@ def regular_compaction(
         ) + last_resort
     elif not chosen_s:
         sooner = f"If it spans over {floor}, compact sooner, but keep {floor}."
-        return Change(f"History is compacted regularly. {sooner}{if_too_much}")
+        text = f"History is compacted regularly. {sooner}{last_resort}"
     else:
-        if fitting.seconds < chosen_s:
+        if fitting.is_measured and fitting.seconds < chosen_s:
             text = f" That may not fit the quota, so lower {_RETENTION} to {value}."
         elif chosen_s > SHORTEST_S:
             text = f" To keep less, lower {_RETENTION}, but keep at least {floor}."

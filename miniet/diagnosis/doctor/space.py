@@ -12,7 +12,11 @@ from miniet.diagnosis.doctor.finding import Step, by_hand, run
 from miniet.diagnosis.doctor.parts import rough_part
 from miniet.diagnosis.doctor.pending_pages import pending_bytes
 from miniet.diagnosis.doctor.remedies import Change
-from miniet.diagnosis.doctor.retention import QUOTA_BYTES_MAX, fitting_retention
+from miniet.diagnosis.doctor.retention import (
+    QUOTA_BYTES_MAX,
+    Retention,
+    fitting_retention,
+)
 from miniet.diagnosis.doctor.thresholds import (
     NAMES_SHOWN,
     QUOTA_SHARE,
@@ -117,12 +121,24 @@ class Space:
 
     def regular_compaction(self) -> Change:
         """Return the change that makes history fit the quota that the `steps` leave."""
+        has_filled = self.filler is not Filler.NOTHING
+        return remedies.regular_compaction(
+            self.case, self._fitting, has_filled=has_filled
+        )
+
+    @cached_property
+    def _fitting(self) -> Retention:
         quota = self.fullest.quota_bytes * self.knows_quota
         if self.filler is Filler.LIVE_KEYS:
             quota = self._larger_quota_bytes
-        fitting = fitting_retention(self.case, quota, may_be_live=self._may_be_live)
-        has_filled = self.filler is not Filler.NOTHING
-        return remedies.regular_compaction(self.case, fitting, has_filled=has_filled)
+        live_bytes = min(self._live_bytes_max, self._in_use_bytes)
+        fitting = fitting_retention(self.case, quota, live_bytes)
+        if not self._may_be_live:
+            return fitting
+        # The steps may also raise the quota for the live keys. Name only one quota.
+        if needed := fitting.needed_quota_bytes:
+            needed = max(needed, self._larger_quota_bytes)
+        return replace(fitting, forecast="", needed_quota_bytes=needed)
 
     def _sizes(self) -> list[str]:
         backend, case = self.fullest, self.case
@@ -265,13 +281,13 @@ class Space:
         return max(quota, *(each.quota_bytes for each in self.backends.values()))
 
     def _larger_quota(self, condition: str = "") -> Change:
-        quota, retention = self._larger_quota_bytes, self._retention()
+        quota, needed = self._larger_quota_bytes, self._fitting.needed_quota_bytes
+        if self._retention() and needed <= QUOTA_BYTES_MAX:
+            quota = max(quota, needed)
         quotas = [each.quota_bytes for each in self.backends.values()]
         sentences = (
             f"{condition}, raise the quota." if condition else "Raise the quota.",
             "A larger backend needs more memory.",
-            "This quota is based on the backend's present size, not on the write rate."
-            * bool(retention and retention.warning),
             "etcd recommends at most 8 GiB, so also delete what you can."
             * (quota > QUOTA_BYTES_MAX),
             "Do not lower the quota of any member."

@@ -8,7 +8,7 @@ from miniet.common.units import MIB, counted, size
 from miniet.diagnosis.doctor.diagnosis import Diagnosis
 from miniet.diagnosis.doctor.finding import Finding
 from miniet.diagnosis.doctor.parts import Part
-from miniet.diagnosis.doctor.retention import common_note, retention_rank
+from miniet.diagnosis.doctor.retention import retention_rank
 from miniet.diagnosis.evidence.model import Evidence
 from miniet.diagnosis.report.doctor_page import (
     diagnose_again,
@@ -157,8 +157,8 @@ def group_findings(members: Sequence[MemberReport]) -> list[FindingGroup]:
     groups: dict[str, FindingGroup] = {}
     for member, finding in sorted(pairs, key=rank):
         groups.setdefault(finding.kind, []).append((member, finding))
-    # A member that has just restarted does not know the write rate. So show the details
-    # of one whose retention fits that rate.
+    # The samples of some members may miss the peak write rate. So show the details of
+    # one whose retention fits that rate.
     for group in groups.values():
         # A learner does not know the other members, so its steps cannot name them.
         if group[0][1].kind in _OF_CLUSTER:
@@ -353,14 +353,10 @@ def member_notes(
         keys: include the notes that mention specific etcd keys.
     """
     names: dict[str, list[str]] = {}
-    clusters = {id(m): cluster for cluster in clusters_of(members) for m in cluster}
     for member in members:
         summary = member.diagnosis.timeline.summary if summaries else ""
         omitted = ("", *(() if keys else member.diagnosis.key_notes))
-        cluster = [each.diagnosis for each in clusters[id(member)]]
-        known = [note for each in cluster for note in each.notes]
-        findings = [finding for each in cluster for finding in each.findings]
-        own = (common_note(note, known, findings) for note in member.diagnosis.notes)
+        own = member.diagnosis.notes
         notes = [note for note in (summary, *own) if note not in omitted]
         notes += filter(None, [not_checked(member.diagnosis)])
         for note in notes:
