@@ -44,8 +44,8 @@ To write a scenario, add a module to `scenarios/` with
 
 and add the module to `scenarios/__init__.py`. The lab skips and reports a setup that
 the target does not support, such as flags for a running server, so `explain` must work
-with any subset of the variants. Create all keys with `subject.key`: on a running server,
-it adds a prefix that the lab deletes at the end.
+with any subset of the variants. Create all keys with `subject.key`: on a running
+server, it adds a prefix that the lab deletes at the end.
 
 Memory: the lab keeps a capture for each stage and timeline point, and a prediction and
 an inspection for each stage. Each takes a few KiB.
