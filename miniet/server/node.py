@@ -290,14 +290,7 @@ class MemberServer:
         self._memory: MemoryReader | None = None
         self._web: Web | None = None
         config = self.config
-        if self.data_dir is not None:
-            root = Path(self.data_dir)
-            check_directory(
-                config, root / "member/snap/db", wal_directory_of(config, root)
-            )
-        is_new = not (self._restarting or has_log(config, self.data_dir))
-        if is_new:
-            config.check_initial_cluster()
+        is_new = self._check_data()
         if config.makes_certificate:
             config = with_own_certificate(config, self._certificate_directory())
         tls = tls_of(config)
@@ -338,6 +331,18 @@ class MemberServer:
         self.client_urls = self._listen_client_urls
         self.metrics_urls = self._listen_metrics_urls
         self._is_serving = True
+
+    def _check_data(self) -> bool:
+        """Check the data before anything is written; return whether it is new."""
+        config = self.config
+        if self.data_dir is not None:
+            root = Path(self.data_dir)
+            wal = wal_directory_of(config, root)
+            check_directory(config, root / "member/snap/db", wal)
+        is_new = not (self._restarting or has_log(config, self.data_dir))
+        if is_new:
+            config.check_initial_cluster()
+        return is_new
 
     def _read_baseline(self) -> "asyncio.Future[ProcessMemory | None]":
         return asyncio.ensure_future(in_thread(partial(read_memory, None)))

@@ -185,11 +185,7 @@ def build_member(
             identity = joined or _new_identity(config)
             if seed is not None:
                 seed(root / "snap" / "db")
-        followed = None
-        if config.emulates_exactly:
-            (root / FILE_NAME).unlink(missing_ok=True)
-        else:
-            followed = FollowedRelease(root / FILE_NAME, is_durable=is_durable)
+        followed = _followed(config, root / FILE_NAME, is_durable=is_durable)
         backend = _backend(config, root, durations, is_durable=is_durable)
         backend.open()
     except BaseException:
@@ -206,6 +202,16 @@ def build_member(
     if followed is not None and followed.release is not None:
         member.engine.follow(followed.release)
     return member
+
+
+def _followed(
+    config: Config, path: Path, *, is_durable: bool
+) -> FollowedRelease | None:
+    """Load the release that the member follows; `--emulate` discards it."""
+    if config.emulates_exactly:
+        path.unlink(missing_ok=True)
+        return None
+    return FollowedRelease(path, is_durable=is_durable)
 
 
 def _restore(

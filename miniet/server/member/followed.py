@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from miniet.common.directories import sync_directory
+from miniet.common.private_files import open_private
 from miniet.common.system import sync_file
 from miniet.errors import DataError
 from miniet.releases import Release, oldest_of, release_of
@@ -77,8 +78,9 @@ class FollowedRelease:
 
     def _save(self, release: Release) -> None:
         new = self._path.with_suffix(".tmp")
-        with new.open("wb", buffering=0) as file:
-            file.write(f"{release.name}\n".encode())
+        with open_private(new) as file:
+            file.write(f"{release.name}\n")
+            file.flush()
             if self._is_durable:
                 sync_file(file.fileno())
         new.replace(self._path)

@@ -78,4 +78,4 @@ def test_files_are_written_through_open_private():
         for path in root.rglob("*.py")
         if any(map(is_write, ast.walk(ast.parse(path.read_bytes()))))
     }
-    assert writers - {"tools/observer/entry.py"} == _OTHER_WRITERS
+    assert writers == _OTHER_WRITERS
