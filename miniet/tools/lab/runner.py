@@ -159,7 +159,7 @@ def check_run(scenario: Scenario, options: Options) -> None:
         LabError: the machine is too small, the scale is not above 0, the idle time is
             negative, or several members are requested with a running server. A running
             server also must hold only the lab's keys, and have room in its quota.
-        ClientError: a running server does not respond.
+        ClientError: a running server stops responding.
     """
     if not 0 < options.scale < math.inf:
         raise LabError(f"--scale must be greater than 0, not {options.scale:g}")

@@ -237,11 +237,11 @@ class Running:
         Raises:
             LabError: the server holds other keys, a member could reach its quota, or
                 either is unknown.
-            ClientError: the server does not respond.
+            ClientError: the server stops responding.
         """
         with EtcdClient(self._server.endpoint) as client:
-            examined = client.status().header.member_id
             _check_keys(client)
+            examined = client.status().header.member_id
             for member in client.members():
                 is_remote = examined != member.ID and member.clientURLs
                 url = member.clientURLs[0] if is_remote else self._server.endpoint

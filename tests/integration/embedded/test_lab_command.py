@@ -14,6 +14,7 @@ from miniet.diagnosis.report import data
 from miniet.embedded.cluster.ports import free_ports
 from miniet.tools.lab.scenarios import SCENARIOS
 from tests.support.binaries import CACHE
+from tests.support.server_cluster import ServerCluster
 
 
 @pytest.fixture
@@ -97,24 +98,23 @@ def test_existing_server_is_not_written_to_without_confirmation(
 def test_server_that_could_be_harmed_is_refused(directory, options, key, error, words):
     with miniet.Server(**options) as server:
         server.load({key: "1"} if key else {})
-        before = server.revision
+        before = server.inspect().revision
         target = f"--target={server.endpoint}"
         result = lab("run", "expensive-range", target, *words, answer="y\n")
-        assert server.revision == before
+        assert server.inspect().revision == before
     assert result.exit_code == 2
     assert error in result.stderr
     assert "Continue?" not in result.stderr
 
 
-@pytest.mark.etcd
 def test_member_with_a_small_quota_is_found_through_another_member(directory):
-    with RealCluster(directory / "data") as cluster:
-        first, small, _ = cluster.members
-        small.stop()
+    with ServerCluster(directory / "data") as cluster:
+        first = cluster.servers["m1"]
+        cluster.stop("m2")
         result = lab("run", "backend", f"--target={first.endpoint}", "--yes")
         assert "cannot read the quota of member" in result.stderr
-        small.flags = (*small.flags, f"--quota-backend-bytes={64 << 20}")
-        small.start()
+        cluster.configure("m2", quota_backend_bytes=64 << 20)
+        cluster.start(["m2"])
         result = lab("run", "backend", f"--target={first.endpoint}", "--yes")
         assert "and a quota of 64.0 MiB" in result.stderr
 
