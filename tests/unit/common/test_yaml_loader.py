@@ -29,7 +29,7 @@ def read(directory, text):
 def test_tabs_are_accepted_as_separators_like_spaces(text, tmp_path):
     assert read(tmp_path, text) == ([("snapshot-count", "5")], [])
     assert Settings.of_file(text) == Settings.of_document({"snapshot-count": 5})
-    assert load_yaml(text) == [{"snapshot-count": "5"}]
+    assert load_yaml(text) == [{"snapshot-count": 5}]
 
 
 @pytest.mark.etcd

@@ -222,7 +222,7 @@ def test_few_large_writes_produce_no_finding(sizes, version, has_wal):
         (with_puts([10_000] * 2000, "3.5.33", has_wal=False), "the WAL"),
         (configured(with_puts(LARGE * 400), {}), "the raft log flags"),
         (with_puts(LARGE * 20), "100 writes"),
-        (with_puts([30_000] * 400), "Go's settings"),
+        (replace(with_puts([30_000] * 400), process=None), "Go's settings"),
     ],
 )
 def test_raft_log_is_listed_as_not_checked_if_it_may_or_may_not_fit_in_memory(

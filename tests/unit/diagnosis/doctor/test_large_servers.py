@@ -90,7 +90,8 @@ def test_sorted_range_is_reported_as_the_cause_despite_a_small_response():
 
 def test_memory_limit_after_fixing_slow_watchers_still_leaves_room_for_writes():
     backlog = {"pending": 500, "slow": 4, "puts": 20_000, "put_bytes": 200 * MIB}
-    diagnosis = miniet.diagnose(on_host(scraped(**backlog, live=60, freed=1500)))
+    evidence = on_host(scraped(**backlog, live=60, freed=1500))
+    diagnosis = miniet.diagnose(with_default_flags(evidence))
     assert diagnosis.limit_after_remedies.depends_on == ["slow-watchers"]
     assert diagnosis.limit_after_remedies.go_limit_bytes > 300 * MIB
 

@@ -120,7 +120,6 @@ def rewritten(version, count, each, *, before=0, **values):
     [
         ("3.6.14", 8000, {}, LONG_WAL),
         ("3.6.14", 1000, {}, LONG_WAL),
-        ("3.6.14", 58_000, {"snapshots": 5}, LONG_WAL),
         ("3.5.33", 500, {}, {"snapshot-count": "10000"}),
         ("3.5.33", 900, {"snapshots": 2}, {"snapshot-count": "400", CATCH_UP: "400"}),
     ],
@@ -132,6 +131,12 @@ def test_no_memory_limit_is_advised_for_large_writes_if_raft_log_flags_are_unkno
     assert not miniet.diagnose(evidence).limits
     assert "depends on the raft log flags" in page(evidence)
     assert miniet.diagnose(configured(evidence, flags)).limits
+
+
+def test_limit_from_the_counted_raft_snapshots_covers_the_real_flags():
+    evidence = on_host(rewritten("3.6.14", 58_000, 40_000, live=40, snapshots=5))
+    less, full = map(miniet.diagnose, (evidence, configured(evidence, LONG_WAL)))
+    assert less.limits[0].limit_bytes >= full.limits[0].limit_bytes
 
 
 @pytest.mark.parametrize("version", ["3.4.23", "3.5.33", "3.6.14"])

@@ -6,7 +6,9 @@ import pytest
 
 import miniet
 from miniet.common.units import MIB
+from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.facts import Facts
+from miniet.diagnosis.doctor.findings.raft import entry_bytes
 from miniet.diagnosis.evidence.model import (
     Configuration,
     Evidence,
@@ -219,7 +221,7 @@ def test_raft_entry_size_is_not_overestimated_just_after_a_log_truncation():
     counts = replace(evidence.capture.counts, raft_entry_count=10)
     evidence = replace(evidence, capture=replace(evidence.capture, counts=counts))
     evidence = profiled(evidence, 11, "etcdserverpb.(*InternalRaftRequest).Marshal")
-    assert miniet.diagnose(on_host(evidence)).limits[0].terms[Term.RAFT_LOG] < 13 * MIB
+    assert entry_bytes(Case(capture=evidence.capture, collected=evidence)) < 120 << 10
 
 
 def test_no_memory_limit_is_advised_if_the_raft_entry_count_is_a_low_guess():
