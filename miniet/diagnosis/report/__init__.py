@@ -7,7 +7,7 @@
 
 A `Document` is a title and a list of blocks; a table is a `Sheet` of formatted cells.
 The page builders are `pages` (memory and lab), `doctor_page`, `cluster_page`,
-`prefixes` (keys), `forecast` and `limit` (predict), and `observed`.
+`prefixes` (keys), and `forecast` and `limit` (predict).
 
 This package measures nothing and keeps no state. Reports keep counts, measurements and
 predictions apart, and name the values that are estimated or unavailable.
