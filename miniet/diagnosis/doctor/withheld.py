@@ -16,6 +16,7 @@ from miniet.memory.predict.limit import LEARNT_ENTRIES
 from miniet.releases import MAX_WALS
 
 _ON_HOST = "run `miniet doctor` as root on the member's host, and pass its endpoint"
+_ADD_DIRECTORY = "give the server a data directory that the doctor can read"
 _RETRY = f"try again after {LEARNT_ENTRIES} writes of the usual load"
 CLIENTS = f"the clients and their writes; once etcd serves, {_ON_HOST}"
 WRITE_RATE = "the write rate, which decides what sending a snapshot needs"
@@ -59,7 +60,7 @@ def unbounded_files(case: Case) -> str:
         wal = "the WAL and " * (case.evidence.wal is None)
         return f"{wal}whether the data is on a tmpfs; {_ON_HOST}"
     if case.evidence.wal is None:
-        return f"the WAL; {_ON_HOST}"
+        return "the WAL; " + (_ADD_DIRECTORY if case.is_miniet else _ON_HOST)
     if facts.has_unlimited_wal_on_tmpfs:
         return (
             "the WAL on tmpfs, which grows without bound because max-wals is 0; set it "
