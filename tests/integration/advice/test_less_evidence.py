@@ -1,6 +1,10 @@
 """Evidence ablation on real etcds. The doctor's unit tests use stored evidence."""
 
+import shutil
 import subprocess
+from dataclasses import replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 
@@ -9,6 +13,7 @@ from benchmarks.incidents.cgroup import evict
 from miniet.client import EtcdClient
 from miniet.common.units import MIB
 from miniet.diagnosis.evidence import collect
+from miniet.diagnosis.evidence.node.host import is_on_tmpfs
 from tests.support.ablation.members import (
     BACKGROUND_SEED,
     LOG_SEED,
@@ -29,6 +34,7 @@ from tests.unit.diagnosis.doctor.members import page
 pytestmark = [pytest.mark.etcd, pytest.mark.timeout(600)]
 
 ETCDCTL = find_binary("etcdctl", "3.6")
+ETCDUTL = find_binary("etcdutl", "3.6")
 BULK_SEEDS = range(1001, 1071, len(SHAPES))
 MIXED_SEEDS = range(MIXED_SEED, MIXED_SEED + 5)
 LOG_SEEDS = range(LOG_SEED, LOG_SEED + 8)
@@ -42,6 +48,11 @@ def slow(seeds):
     return [pytest.param(seed, marks=pytest.mark.slow) for seed in seeds]
 
 
+def save_snapshot(url, path):
+    save = [ETCDCTL, f"--endpoints={url}", "snapshot", "save", path]
+    subprocess.run(save, env={}, check=True, capture_output=True)
+
+
 @pytest.mark.parametrize("seed", [119, *slow(SEEDS)])
 def test_less_evidence_never_gives_a_lower_memory_limit_or_a_healthier_verdict(
     seed, tmp_path
@@ -52,7 +63,7 @@ def test_less_evidence_never_gives_a_lower_memory_limit_or_a_healthier_verdict(
 @pytest.mark.skipif(not can_create_cgroups(), reason="cannot create a cgroup")
 @pytest.mark.skipif(not ETCDCTL, reason="needs etcdctl 3.6")
 @pytest.mark.parametrize("seed", [133, *slow([*BULK_SEEDS, *MIXED_SEEDS])])
-def test_defragmentation_fits_in_the_memory_limit_advised_from_remote_evidence(
+def test_only_the_host_gives_a_memory_limit_and_a_defragmentation_fits_in_it(
     seed, tmp_path
 ):
     with new_cgroup() as cgroup, filled_etcd(seed, tmp_path, cgroup) as etcd:
@@ -61,13 +72,13 @@ def test_defragmentation_fits_in_the_memory_limit_advised_from_remote_evidence(
         url, backup = etcd.client_url, tmp_path / "backup.db"
         log = tmp_path / "saved.log"
         log.write_text(etcd.log)
-        report = page(collect(url, log, remote=True, interval_s=0))
-        if "a new snapshot file" in report or seed >= MIXED_SEED:
-            save = [ETCDCTL, f"--endpoints={url}", "snapshot", "save", backup]
-            subprocess.run(save, env={}, check=True, capture_output=True)
-            report = page(collect(url, log, backup, remote=True, interval_s=0))
-            assert "not scanned" not in report
-            assert "a new snapshot file" not in report
+        save_snapshot(url, backup)
+        remote = page(collect(url, log, backup, remote=True, interval_s=0))
+        assert "not scanned" not in remote
+        assert not DEMAND.search(remote)
+        # The steps name no limit for a member whose cgroup has none.
+        local = collect(url, log, interval_s=0)
+        report = page(replace(local, process=replace(local.process, cgroup=None)))
         evict(etcd.data_dir)
         cgroup.set_limit(int(DEMAND.search(report)[1]) * MIB)
         with EtcdClient(url, timeout_s=120) as client:
@@ -75,6 +86,39 @@ def test_defragmentation_fits_in_the_memory_limit_advised_from_remote_evidence(
             client.defragment()
         restart(etcd)
         assert not cgroup.is_oom_killed()
+
+
+@pytest.mark.skipif(not can_create_cgroups(), reason="cannot create a cgroup")
+@pytest.mark.skipif(not ETCDCTL, reason="needs etcdctl 3.6")
+@pytest.mark.parametrize("seed", [133, *slow([*BULK_SEEDS, *MIXED_SEEDS])])
+def test_restored_member_starts_under_the_limit_from_its_snapshot(seed, tmp_path):
+    backup, restored = tmp_path / "backup.db", tmp_path / "restored"
+    with new_cgroup() as cgroup, filled_etcd(seed, tmp_path, cgroup) as etcd:
+        save_snapshot(etcd.client_url, backup)
+        diagnosis = miniet.diagnose(backup)
+        assert not diagnosis.limits
+        etcd.stop()
+        words = ["snapshot", "restore", backup, f"--data-dir={restored}"]
+        subprocess.run([ETCDUTL, *words], env={}, check=True, capture_output=True)
+        shutil.rmtree(etcd.data_dir)
+        restored.rename(etcd.data_dir)
+        evict(etcd.data_dir)
+        cgroup.set_limit(diagnosis.startup_limit_bytes)
+        restart(etcd)
+        assert not cgroup.is_oom_killed()
+
+
+@pytest.mark.skipif(not is_on_tmpfs(Path("/dev/shm/file")), reason="needs a tmpfs")
+def test_startup_limit_includes_a_data_directory_on_a_tmpfs(short_log):
+    etcd, client = short_log
+    if is_on_tmpfs(etcd.data_dir):
+        pytest.skip("needs a temporary directory on a disk")
+    client.put_all((b"/large/%d" % n, bytes(MIB)) for n in range(5))
+    etcd.stop()
+    on_disk = miniet.diagnose(etcd.data_dir).startup_limit_bytes
+    with TemporaryDirectory(dir="/dev/shm") as folder:
+        copy = shutil.copytree(etcd.data_dir, Path(folder, "data"))
+        assert miniet.diagnose(copy).startup_limit_bytes >= on_disk + 128 * MIB
 
 
 @pytest.fixture
@@ -102,10 +146,10 @@ def test_advised_memory_limit_includes_wal_entries_that_only_a_restart_loads(sho
         )
         client.compact(client.put("tick"))
     client.put_all([(b"small", b"")] * 300)
-    for is_remote in (False, True):
-        evidence = collect(etcd.client_url, remote=is_remote, interval_s=0)
-        limit = miniet.diagnose(evidence).observed_limit
-        assert 300 * MIB < limit.largest.live_bytes < 500 * MIB
+    limit = miniet.diagnose(collect(etcd.client_url, interval_s=0)).observed_limit
+    assert 300 * MIB < limit.largest.live_bytes < 500 * MIB
+    remote = collect(etcd.client_url, remote=True, interval_s=0)
+    assert miniet.diagnose(remote).observed_limit is None
 
 
 def test_doctor_does_not_overlook_old_revisions_after_multi_key_txns_and_a_restart(

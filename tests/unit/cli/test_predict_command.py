@@ -373,3 +373,10 @@ def test_advised_flags_lower_the_memory_limit_by_the_promised_amount(tmp_path):
     )
     assert "still reads the present WAL" in after["notes"][0]
     assert "with --limit" in predict(f"--counts={file}", *flags).stderr
+
+
+def test_planned_cluster_gets_a_limit_only_with_its_write_rate():
+    words = ("--puts=1000", "--members=3", "--limit")
+    assert "pass --write-rate" in " ".join(predict(*words).output.split())
+    assert json.loads(predict(*words, "--json").output)["limit"] is None
+    assert json.loads(predict(*words, "--write-rate=100", "--json").output)["limit"]

@@ -8,11 +8,13 @@ from dataclasses import replace
 from pathlib import Path
 
 from miniet.diagnosis.doctor.diagnosis import diagnose
+from miniet.diagnosis.evidence import Evidence
 from miniet.diagnosis.report import text
 from miniet.diagnosis.report.doctor_page import doctor_page
 from miniet.diagnosis.report.pages import capture_page, growth_page
 from miniet.diagnosis.report.prefixes import keys_page
 from miniet.diagnosis.report.run import Stage
+from tests.unit.diagnosis.doctor.members import on_host
 from tests.unit.diagnosis.report import records
 
 GOLDEN = Path(__file__).parent / "golden"
@@ -52,7 +54,7 @@ def _no_growth() -> str:
 
 
 def _doctor() -> str:
-    return _diagnosed(records.run().variants[0].stages[2])
+    return _diagnosed(records.run().variants[0].stages[2], is_on_host=True)
 
 
 def _doctor_of_etcd() -> str:
@@ -63,9 +65,12 @@ def _doctor_without_findings() -> str:
     return _diagnosed(records.run().variants[0].stages[0])
 
 
-def _diagnosed(stage: Stage, endpoint: str = "127.0.0.1:2379") -> str:
-    access = f"--endpoints={endpoint}"
-    found = diagnose(stage.capture, stage.prediction, endpoint=endpoint, access=access)
+def _diagnosed(
+    stage: Stage, endpoint: str = "127.0.0.1:2379", *, is_on_host: bool = False
+) -> str:
+    evidence = Evidence(capture=stage.capture)
+    evidence = on_host(evidence) if is_on_host else evidence
+    found = diagnose(evidence, endpoint=endpoint, access=f"--endpoints={endpoint}")
     return text.write(
         doctor_page(stage.capture, found, stage.prediction, where=endpoint)
     )
