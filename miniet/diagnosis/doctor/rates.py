@@ -24,9 +24,9 @@ _PEAK_S_MIN, _PEAK_S_MAX = 1, 300
 gap between samples, gives only a mean."""
 _JITTER = 1.25
 """Under a steady load, the rates of two windows may differ by this factor."""
-_SEEN_SHARE = 0.1
-"""Samples between which less than this share of the backend was written have missed the
-load that filled it."""
+_SEEN_SHARE = 0.5
+"""Samples between which less than this share of the backend was written may have
+missed the load that filled it."""
 _IN_USE = "etcd_mvcc_db_total_size_in_use_in_bytes"
 _BYTES = "etcd_debugging_mvcc_total_put_size_in_bytes"
 
@@ -81,8 +81,10 @@ def peak_growth(
     """
     ends = list(samples[:1])
     for before, sample in pairwise(samples):
-        # Prometheus repeats a scrape at each step of a query until the next scrape.
-        is_new = sample.series != before.series
+        # Prometheus repeats a scrape at each step of a query until the next scrape. The
+        # container's series, which miniet adds, are scraped at other times.
+        changed = sample.series.items() - before.series.items()
+        is_new = any(not name.startswith("miniet_") for name, _ in changed)
         if is_new and time_of(sample) - time_of(ends[-1]) >= _PEAK_S_MIN:
             ends.append(sample)
     is_full = [_is_full(sample, request_bytes_max) for sample in ends]

@@ -20,7 +20,6 @@ from miniet.common.units import MIB, counted, duration, format_seconds
 from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.finding import How, Step, by_hand, run, run_at_server
 from miniet.diagnosis.doctor.retention import (
-    PEAK_SOURCES,
     SHORTEST_S,
     Retention,
     chosen_retention_s,
@@ -102,7 +101,7 @@ def regular_compaction(
         has_filled: whether the backend has reached its quota, or is close to it.
     """
     facts, floor = case.facts, duration(SHORTEST_S)
-    fitting = fitting or fitting_retention(case, 0, 0)
+    fitting = fitting or fitting_retention(case, 0, 0, has_filled=has_filled)
     warning = fitting.warning(has_filled=has_filled)
     change = Change("", reason=fitting.forecast, warning=warning)
     value, chosen_s = format_seconds(fitting.seconds), chosen_retention_s(case)
@@ -112,10 +111,6 @@ def regular_compaction(
         check = f"should compact every {floor}: check its --etcd-compaction-interval."
         text = "" if facts.compacts_regularly else f"kube-apiserver {check}"
     elif text := _why_flags(case, fitting.seconds):
-        if not (fitting.is_measured or warning):
-            text += (
-                f" To see whether a longer retention fits the quota, {PEAK_SOURCES}."
-            )
         # Always set the mode. In revision mode, etcd would read the duration as a
         # huge number of revisions, and never compact.
         flags = {"auto-compaction-mode": "periodic", _RETENTION: value}

@@ -4,7 +4,7 @@ import re
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from math import ceil
+from math import ceil, log2
 
 from miniet.common.units import MIB, duration, parse_seconds, rough_size, size
 from miniet.diagnosis.doctor.case import Case
@@ -34,10 +34,6 @@ _RETENTIONS_S = (HOUR_S, 1800, 900, 600, SHORTEST_S)
 _SETTING = re.compile(r"compaction.?retention\W+(\d[\w.]*)", re.IGNORECASE)
 """Matches the retention in a flag, an environment variable or a config file."""
 _AT_PEAK = "at the peak write rate"
-PEAK_SOURCES = (
-    "run the doctor with --prometheus, or on a file from `miniet record`, for a period "
-    "with the usual writes"
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,29 +49,37 @@ class Retention:
     is_measured: bool = True
     """False if the quota or the peak write rate is unknown."""
 
-    def warning(self, *, has_filled: bool) -> Step | None:
-        """Return what else to do, if the history may not fit the quota."""
-        remedy = (
+    @property
+    def quota_advice(self) -> str:
+        """The sentences on what to do if no retention fits the quota."""
+        advice = (
             "In that case, write less, or raise the quota, which needs more memory."
         )
+        if not (needed := self.needed_quota_bytes):
+            return (
+                f"{advice} To size the quota, run the doctor with --prometheus, or on "
+                "a file from `miniet record`, for a period with the heaviest writes."
+            )
+        if needed > QUOTA_BYTES_MAX:
+            return f"{advice} Even the largest recommended quota is too small."
+        return (
+            f"{advice} To raise it, restart each member with quota-backend-bytes of at "
+            f"least {needed} ({needed // MIB} MiB)."
+        )
+
+    def warning(self, *, has_filled: bool) -> Step | None:
+        """Return what else to do, if the history may not fit the quota."""
         risk = "History outlasts its retention by up to one compaction interval."
-        if needed := self.needed_quota_bytes:
+        if self.needed_quota_bytes:
             risk += (
                 f" If clients keep overwriting keys {_AT_PEAK}, even a retention of "
                 f"{duration(self.seconds)} does not fit the quota."
             )
-            remedy += (
-                " Even the largest recommended quota is too small."
-                if needed > QUOTA_BYTES_MAX
-                else " To raise it, restart each member with quota-backend-bytes of at "
-                f"least {needed} ({needed // MIB} MiB)."
-            )
         elif has_filled and not self.is_measured:
             risk += " If that much does not fit the quota, the backend fills again."
-            remedy += f" To size the quota, {PEAK_SOURCES}."
         else:
             return None
-        return Step(How.BY_HAND, remedy, precondition=risk)
+        return Step(How.BY_HAND, self.quota_advice, precondition=risk)
 
 
 def retention_s(case: Case) -> float | None:
@@ -126,16 +130,20 @@ def _retention_in(finding: Finding) -> float | None:
     return None
 
 
-def fitting_retention(case: Case, quota_bytes: int, live_bytes: int) -> Retention:
+def fitting_retention(
+    case: Case, quota_bytes: int, live_bytes: int, *, has_filled: bool = False
+) -> Retention:
     """Return the longest retention whose history fits the quota at the peak write rate.
 
-    It is at most the present retention, or an hour if there is none. If the peak or the
-    quota is unknown, it is the shortest one. In revision mode, only the five minutes
-    between two compactions are checked.
+    It is at most the present retention, or an hour if there is none. In revision mode,
+    only the five minutes between two compactions are checked.
 
     Args:
         quota_bytes: 0 if the quota is unknown; negative if it is disabled.
         live_bytes: the most that live keys may take.
+        has_filled: whether the backend is at or near its quota. If the peak or the
+            quota is unknown, such a backend gets the shortest retention, and any other
+            keeps as much history as it may.
     """
     is_kubernetes = case.evidence.context.kubernetes
     present_s = APISERVER_INTERVAL_S if is_kubernetes else chosen_retention_s(case)
@@ -144,7 +152,7 @@ def fitting_retention(case: Case, quota_bytes: int, live_bytes: int) -> Retentio
     if quota_bytes < 0:
         return Retention(longest)
     if not (rate and quota_bytes):
-        return Retention(shortest, is_measured=False)
+        return Retention(shortest if has_filled else longest, is_measured=False)
     # The steps raise the quota if the live keys take more than `ROOMY_SHARE` of it.
     room = QUOTA_SHARE * quota_bytes - min(live_bytes, ROOMY_SHARE * quota_bytes)
     if rate * (_REVISIONS_S if revision_count(case) else kept_s(case, longest)) <= room:
@@ -158,7 +166,8 @@ def fitting_retention(case: Case, quota_bytes: int, live_bytes: int) -> Retentio
         if seconds < longest and rate * kept_s(case, seconds) <= room:
             return Retention(seconds, forecast)
     needed = (live_bytes + rate * kept_s(case, shortest)) / QUOTA_SHARE
-    return Retention(shortest, forecast, ceil(needed / MIB) * MIB)
+    # Round up to a power of two, so that members with slightly different peaks agree.
+    return Retention(shortest, forecast, max(MIB, 1 << ceil(log2(needed))))
 
 
 def kept_s(case: Case, retention: float) -> float:
@@ -172,11 +181,11 @@ def kept_s(case: Case, retention: float) -> float:
 def retained_batch_bytes(case: Case, retention: float) -> int:
     """Return the bytes of a defragmentation batch after `retention` s of writes.
 
-    This uses the mean write rate since startup, because the load may have paused.
+    The batch has at least all puts since startup, because they may have been one burst.
     """
     facts = case.facts
     periods = kept_s(case, retention) / facts.uptime_s if facts.uptime_s else 1
-    old = min(periods * facts.counts.put_total, BATCH_OPERATIONS)
+    old = min(max(1, periods) * facts.counts.put_total, BATCH_OPERATIONS)
     live = facts.live_batch_bytes(BATCH_OPERATIONS - old)
     pages = live + round(old * pair_bytes(facts.mean_put_bytes))
     quota = _quota_bytes(case)
@@ -186,35 +195,39 @@ def retained_batch_bytes(case: Case, retention: float) -> int:
 def growth_note(case: Case, findings: Sequence[Finding]) -> str:
     """Return a note on future history growth, which no advised limit covers.
 
-    It has no measured size, so that the members of a cluster share one note.
+    It does not state the rate, so that the members of a cluster share one note.
     """
     facts, retention = case.facts, advised_retention_s(case, findings)
     # Once the member has run for a whole cycle, its backend shows what history takes.
-    if not retention or facts.uptime_s >= kept_s(case, retention):
+    if not (retention and 0 < facts.uptime_s < kept_s(case, retention)):
         return ""
-    history = _peak_bytes_per_s(case) * kept_s(case, retention)
+    if any(f.kind in ("no-space", "quota") or warns_of_quota(f) for f in findings):
+        return ""  # live keys fill the backend, or the steps cover the history
+    # The mean is a lower bound on the peak: enough to warn, but not to size anything.
+    mean = min(facts.history_bytes, facts.put_bytes) / facts.uptime_s
+    history = max(mean, _peak_bytes_per_s(case)) * kept_s(case, retention)
     is_small = history < 2 * facts.history_bytes + WASTE_BYTES_MIN
-    if is_small or any(map(warns_of_quota, findings)):
+    if is_small or not facts.old_revision_count:
         return ""
     keeps = (
         f"etcd keeps history for {duration(kept_s(case, retention))} (the retention of "
-        f"{duration(retention)} plus one compaction interval). If clients keep "
-        f"overwriting keys {_AT_PEAK}, it"
+        f"{duration(retention)} plus one compaction interval)."
     )
     quota = _quota_bytes(case)
     fitting = fitting_retention(case, quota, facts.live_data_bytes)
     if not fitting.forecast:
         return (
-            f"{keeps} more than doubles. A defragmentation then needs more memory, so "
-            "diagnose again before one."
+            f"History may keep growing: {keeps} A defragmentation then needs more "
+            "memory, so diagnose again before one."
         )
-    advice = f"Write less, or lower the retention to {duration(fitting.seconds)}"
-    if fitting.needed_quota_bytes:
-        advice = "Write less or raise the quota"
-        advice += f", and lower the retention to {duration(SHORTEST_S)}" * (
-            retention > SHORTEST_S
-        )
-    return f"{keeps} does not fit the quota of {size(quota)}. {advice}."
+    sentences = (
+        f"{keeps} If clients keep overwriting keys {_AT_PEAK}, it does not fit the "
+        f"quota of {size(quota)}.",
+        fitting.quota_advice * bool(fitting.needed_quota_bytes),
+        f"Lower the retention to {duration(fitting.seconds)}."
+        * (fitting.seconds < retention),
+    )
+    return " ".join(filter(None, sentences))
 
 
 def _peak_bytes_per_s(case: Case) -> float:

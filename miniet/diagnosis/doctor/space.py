@@ -132,7 +132,8 @@ class Space:
         if self.filler is Filler.LIVE_KEYS:
             quota = self._larger_quota_bytes
         live_bytes = min(self._live_bytes_max, self._in_use_bytes)
-        fitting = fitting_retention(self.case, quota, live_bytes)
+        has_filled = self.filler is not Filler.NOTHING
+        fitting = fitting_retention(self.case, quota, live_bytes, has_filled=has_filled)
         if not self._may_be_live:
             return fitting
         # The steps may also raise the quota for the live keys. Name only one quota.

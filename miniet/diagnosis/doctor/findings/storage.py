@@ -61,7 +61,9 @@ def history(case: Case) -> Finding | None:
     try:
         retention = Space.of(case).regular_compaction()
     except NotKnownError:  # the quota
-        retention = regular_compaction(case)
+        alarms = case.capture.health.alarms if case.capture.health else ()
+        has_filled = any(alarm.kind == "NOSPACE" for alarm in alarms)
+        retention = regular_compaction(case, has_filled=has_filled)
     steps, reason = _drop_history(case, retention), retention.reason
     index = round(facts.cost_factor * _REVISION_BYTES * old)
     # Without regular compaction, history keeps growing, so report it even before it
