@@ -12,6 +12,7 @@ from miniet.diagnosis.evidence.model import (
     Form,
     HeapProfile,
     HeapStack,
+    History,
     LogDigest,
     LogEvent,
     ProcessFacts,
@@ -133,6 +134,26 @@ def on_host(evidence, **process):
     )
     process = ProcessFacts(pid=1, **{"tmpfs_bytes": 0} | process)
     return replace(evidence, process=process, wal=evidence.wal or wal)
+
+
+def recorded(evidence, idle_s=0, count=20):
+    """Add earlier samples. After `idle_s`, the writes came at a steady rate."""
+    last = evidence.metrics[-1]
+    uptime_s = last.get("go_memstats_last_gc_time_seconds") - STARTED_S
+    growing = [name for name in last.series if "_put_" in name or "_db_total" in name]
+    samples = [
+        replace(
+            last,
+            time_s=STARTED_S + idle_s + (uptime_s - idle_s) * n / count,
+            series={
+                **{name: v for name, v in last.series.items() if "alarm" not in name},
+                **{name: last.series[name] * n / count for name in growing},
+            },
+        )
+        for n in range(count)
+    ]
+    samples.append(replace(last, time_s=STARTED_S + uptime_s))
+    return replace(evidence, metrics=tuple(samples), history=History())
 
 
 def configured(evidence, flags):

@@ -9,11 +9,11 @@ import pytest
 import miniet
 from miniet.common.units import MIB, parse_seconds
 from miniet.diagnosis.evidence.key_sizes import KeyTally
-from tests.unit.diagnosis.doctor.members import configured, page, scraped
+from tests.unit.diagnosis.doctor.members import configured, page, recorded, scraped
 from tests.unit.diagnosis.doctor.test_retention import ALARM
 
 SEEDS = range(150)
-FORECAST = re.compile(r"has room for|history (may )?(fills?|grows) (the|to)")
+FORECAST = re.compile("has room for|peak write rate")
 
 
 @dataclass
@@ -27,6 +27,7 @@ class Member:
     """The time in which the old revisions alone would fill the quota."""
     chosen_s: float | None
     is_full: bool
+    has_peak: bool
 
 
 def generate(seed):
@@ -61,12 +62,16 @@ def generate(seed):
         evidence, chosen = replace(evidence, context=context), "5m"
     elif chosen:
         evidence = configured(evidence, {"auto-compaction-retention": chosen})
+    # Beyond this uptime, the samples are too far apart to show a peak.
+    has_peak = rng.random() < 0.7 and uptime_s <= 6000
+    evidence = recorded(evidence) if has_peak else evidence
     return Member(
         evidence,
         history_share=history_bytes / db_bytes,
         history_fill_s=uptime_s * quota_mib * MIB / max(1, history_bytes),
         chosen_s=parse_seconds(chosen, 3600) if chosen else None,
         is_full=share == 1,
+        has_peak=has_peak,
     )
 
 
@@ -76,15 +81,18 @@ def test_advice_on_history_is_safe(seed):
     report, findings = page(member.evidence), miniet.diagnose(member.evidence).findings
 
     advised = re.findall(r"retention(?:=| to )(\d+[smh])\b", report)
-    advised += map("".join, re.findall(r"retention of (\d+) ([sm])\w* fits", report))
+    advised += map("".join, re.findall(r"retention to (\d+) ([sm])", report))
     assert all(parse_seconds(each) >= 300 for each in advised)
     if member.chosen_s and member.chosen_s <= 300:
         assert not advised
-        assert not re.search("lower auto-compaction|compact sooner", report)
+        assert not re.search("lower auto-compaction|compact sooner|Lower the", report)
 
-    # A key scan measures even a small history, but that must not explain a full quota.
-    if member.history_share < 0.5 and (member.is_full or not member.evidence.keys):
+    if not member.has_peak:
         assert not FORECAST.search(report)
+        assert "quota-backend-bytes of at least" not in report
+    # A key scan measures even a small history, but that must not explain a full quota.
+    if member.history_share < 0.5 and member.is_full:
+        assert not re.search("has room for|History fills", report)
     assert len(set(re.findall(r"quota-backend-bytes\D+(\d+)", report))) <= 1
 
     if not member.is_full:
@@ -94,7 +102,8 @@ def test_advice_on_history_is_safe(seed):
     texts = [step.text for step in finding.steps]
     warnings = [n for n, text in enumerate(texts) if "In that case, write less" in text]
     shortest_s = min(member.chosen_s or 300, 300)
-    if member.history_share > 0.5 and member.history_fill_s < 2 * shortest_s:
+    may_refill = not member.has_peak or member.history_fill_s < 2 * shortest_s
+    if member.history_share > 0.5 and may_refill:
         [place] = warnings
         assert finding.steps[place].precondition  # so it begins a paragraph
         assert not any("=periodic" in t or "disarm" in t for t in texts[:place])

@@ -67,7 +67,7 @@ def test_advice_for_a_logged_nospace_alarm_has_a_db_size_check_and_one_restart(
     tmp_path,
 ):
     steps = findings(tmp_path, text(1, "raised", "NOSPACE"))["no-space"].steps
-    *_, status, _keys, _leak, quota, restart, _, disarm = steps
+    *_, status, _keys, _leak, quota, _measure, restart, _, disarm = steps
     assert status.text.endswith("endpoint status --write-out=table")
     assert "double --quota-backend-bytes when you set the flags" in quota.text
     assert [step for step in steps if step.how == "start-with"] == [restart]

@@ -25,6 +25,7 @@ from tests.unit.diagnosis.doctor.members import (
     page,
     profiled,
     read,
+    recorded,
     scraped,
     with_default_flags,
 )
@@ -150,33 +151,40 @@ def test_predicted_memory_limit_allows_for_revisions_kept_by_the_advised_retenti
     assert outcome.limit.limit_bytes > DEFRAGMENTATION_MIB * MIB
 
 
-@pytest.mark.parametrize(
-    ("key_count", "growth"),
-    [(2, r"history grows to about [12]\d0 MiB"), (20, "History may keep growing")],
-)
+@pytest.mark.parametrize("key_count", [2, 20])
 def test_report_warns_that_old_revisions_will_grow_until_the_first_compaction(
-    key_count, growth
+    key_count,
 ):
-    """From a scrape, 20 keys could hold all 20 MiB, so there is no forecast."""
     flags = {"snapshot-count": "100", "snapshot-catchup-entries": "100"}
     evidence = writes(200, 100 << 10, live=28, db=20, uptime_s=720, keys=key_count)
     evidence = configured(evidence, flags | {"auto-compaction-retention": "1h"})
     assert advised_mib(evidence) < DEFRAGMENTATION_MIB
-    assert re.search(growth, page(evidence, is_brief=True))
+    assert "History may keep growing" in page(evidence, is_brief=True)
 
 
 @pytest.mark.parametrize("uptime_s", [5, 60, 600, 3000, 7200, 86_400])
 def test_advised_memory_limit_does_not_extrapolate_a_short_write_burst(uptime_s):
     evidence = limited(writes(125, MIB, live=135, db=126, uptime_s=uptime_s), 400)
-    assert advised_mib(evidence) * MIB < 3 * evidence.capture.process.resident_bytes
-    assert ("has room for" in page(evidence, is_brief=True)) == (uptime_s <= 60)
+    for each in (evidence, recorded(evidence)):
+        assert advised_mib(each) * MIB < 3 * evidence.capture.process.resident_bytes
+    is_warned = "does not fit the quota" in page(recorded(evidence), is_brief=True)
+    assert is_warned == (uptime_s <= 60)
 
 
 def test_report_explains_why_revisions_outlive_the_advised_retention():
     evidence = limited(writes(125, MIB, live=135, db=126, uptime_s=5), 400)
     text = " ".join(page(evidence, is_brief=True).split())
     assert "2.0 h (the retention of 60 min plus one compaction interval)" in text
-    assert re.search(r"quota of 2048.0 MiB has room for \d\d s of history", text)
+    assert "fit the quota" not in text
+
+
+def test_predicted_memory_limit_is_not_lowered_by_idle_time():
+    def predicted_bytes(uptime_s):
+        evidence = writes(2000, 100 << 10, live=215, db=200, uptime_s=uptime_s)
+        diagnosis = miniet.diagnose(with_default_flags(evidence))
+        return diagnosis.limit_after_remedies.limit_bytes
+
+    assert predicted_bytes(10**6) > DEFRAGMENTATION_MIB * MIB
 
 
 @pytest.mark.parametrize("effect", ["restarts", "defragments"])

@@ -109,6 +109,12 @@ SHRINK = (
 )
 AT_QUOTA = {"quota-backend-bytes": str(1000 * MIB)}
 AUTOMATIC = "--auto-compaction-mode=periodic --auto-compaction-retention=1h"
+SHORTEST = AUTOMATIC.replace("1h", "5m")
+MEASURE = (
+    "In that case, write less, or raise the quota, which needs more memory. To size "
+    "the quota, run the doctor with --prometheus, or on a file from `miniet record`, "
+    "for a period with the heaviest writes."
+)
 ONE = Member(member_id=1, name="one", applied_index=20_000)
 TWO_AWAY = Member(member_id=2, name="two", endpoint="http://b:2379", is_connected=False)
 THREE_AWAY = Member(
@@ -143,14 +149,14 @@ ROWS = [
         flags={"quota-backend-bytes": str(100 * MIB)},
         kind="quota",
         stake_bytes=90 * MIB,
-        steps=f"{CTL} defrag\n{AUTOMATIC}",
+        steps=f"{CTL} defrag\n{MEASURE}\n{SHORTEST}",
     ),
     Row(
         name="near the quota, with history",
         counts=replace(HISTORY, backend_size_bytes=1900 * MIB),
         kind="quota",
         stake_bytes=1900 * MIB,
-        steps=f"{COMPACT}\n{CTL} defrag\n{AUTOMATIC}",
+        steps=f"{COMPACT}\n{CTL} defrag\n{MEASURE}\n{SHORTEST}",
     ),
     Row(
         name="near the largest quota that is advised",
@@ -166,7 +172,7 @@ ROWS = [
         counts=HISTORY,
         kind="no-space",
         stake_bytes=None,
-        steps=f"{COMPACT}\n{CTL} defrag\n{CTL} alarm disarm\n{AUTOMATIC}",
+        steps=f"{COMPACT}\n{CTL} defrag\n{MEASURE}\n{CTL} alarm disarm\n{SHORTEST}",
         rest={"health": health(alarms=[Alarm(kind="NOSPACE", member_id=1)])},
     ),
     Row(

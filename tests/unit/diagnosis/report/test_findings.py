@@ -13,7 +13,6 @@ from miniet.memory.health import Alarm
 from miniet.memory.predict.prediction import Prediction
 from tests.unit.diagnosis.report.ill_members import (
     AT_QUOTA,
-    AUTOMATIC,
     COMPACT,
     CTL,
     FLAGS,
@@ -23,8 +22,10 @@ from tests.unit.diagnosis.report.ill_members import (
     HISTORY,
     IDLE,
     LOG_OF_LARGE_VALUES,
+    MEASURE,
     MIB,
     ROWS,
+    SHORTEST,
     Row,
     capture,
     health,
@@ -99,7 +100,8 @@ def test_finding_is_omitted_if_the_advice_of_an_earlier_finding_fixes_it() -> No
     ill = health(alarms=[Alarm(kind="NOSPACE", member_id=1)])
     finding = only(HISTORY, health=ill, flags=AT_QUOTA)
     assert (
-        steps_of(finding) == f"{COMPACT}\n{CTL} defrag\n{CTL} alarm disarm\n{AUTOMATIC}"
+        steps_of(finding)
+        == f"{COMPACT}\n{CTL} defrag\n{MEASURE}\n{CTL} alarm disarm\n{SHORTEST}"
     )
 
 

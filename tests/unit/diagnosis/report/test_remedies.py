@@ -16,6 +16,7 @@ from tests.unit.diagnosis.report.ill_members import (
     GIB,
     HISTORY,
     IDLE,
+    MEASURE,
     capture,
     health,
 )
@@ -107,6 +108,7 @@ def test_only_alarm_disarm_is_advised_for_an_alarm_of_a_removed_member():
 def test_backup_comes_first_and_the_leader_is_defragmented_last():
     counts = replace(HISTORY, backend_size_bytes=8 * GIB)
     *found, _ = advice("no-space", members(7, 7, 7), NOSPACE, counts=counts)
+    assert found.pop(-2).text == MEASURE
     assert [(step.arguments[3], step.member) for step in found] == [
         ("snapshot", ""),
         ("compact", ""),
@@ -120,6 +122,7 @@ def test_backup_comes_first_and_the_leader_is_defragmented_last():
 def test_advised_commands_never_use_an_unverified_client_url():
     counts = replace(HISTORY, backend_size_bytes=2 * GIB)
     *found, _ = advice("no-space", members(7, None, 7), NOSPACE, counts=counts)
+    assert found.pop(-2).text == MEASURE
     assert {step.arguments[1] for step in found} == {"--endpoints=db:2379"}
     assert "`etcdctl get any-key` succeeds on every member" in found[2].precondition
 
