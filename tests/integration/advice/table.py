@@ -17,8 +17,8 @@ the member is stopped.
 It skips a release that is not on `PATH` or in the cache; conda-forge has 3.3.
 `test_ordinary_day.py` runs three members under the advised flags and cgroup limit, then
 restarts a follower, takes a backup and defragments. It needs root.
-`test_retention.py` fills the quota at four write rates, and continues each load under
-the advised retention. It takes about 35 minutes.
+`test_retention.py` fills the quota in bursts, and continues each load under the
+advised quota and retention. It takes about 45 minutes.
 `test_less_evidence.py` diagnoses generated members with some evidence removed. It also
 defragments in a cgroup under the limit that was advised from another host.
 `python -m tests.integration.advice` writes this page.
