@@ -20,6 +20,7 @@ from pathlib import Path
 
 import miniet
 from miniet.diagnosis.evidence import EvidenceError
+from miniet.diagnosis.report.doctor_page import one_limit
 from tests.support.cgroup import can_create_cgroups
 
 from .advice import ADVICE_FILE, can_follow, follow_advice
@@ -38,6 +39,7 @@ from .score import (
     Trial,
     confusion,
     is_near,
+    limit_rate,
     rates,
     regressions,
     table,
@@ -133,7 +135,8 @@ def _run_missing(
 
 
 def _diagnose(folder: Path, view: str, truth: Truth, final: Reading) -> Outcome:
-    diagnosis = miniet.diagnose(load_evidence(folder, view))
+    evidence = load_evidence(folder, view)
+    diagnosis = miniet.diagnose(evidence)
     claims = [
         Claim(
             each.kind,
@@ -155,7 +158,9 @@ def _diagnose(folder: Path, view: str, truth: Truth, final: Reading) -> Outcome:
         if each.method == "measured"
         and not is_near(each.size_bytes, *final.bounds(each.part))
     ]
-    return Outcome(truth, claims, wrong_sizes, bool(diagnosis.not_judged))
+    limit, _ = one_limit(evidence.capture, diagnosis)
+    is_qualified = bool(diagnosis.not_judged)
+    return Outcome(truth, claims, wrong_sizes, is_qualified, has_limit=bool(limit))
 
 
 def _score(seeds: Sequence[int] | None, options: argparse.Namespace) -> bool:
@@ -241,9 +246,13 @@ def _check_advice(seeds: Sequence[int], options: argparse.Namespace) -> bool:
     trials = [trial for each in results.values() for trial in each.trials]
     excessive = Rate.of((trial.is_excessive for trial in trials), at_most=0)
     print(f"Limits above {LIMIT_FACTOR}x the highest RSS: {excessive}")
-    withheld = Rate.of(not limit for trial in trials for limit in trial.printed)
-    print(f"Reports that withhold the limit: {withheld}")
-    return all(rate.is_met for rate in (kept, survived, alarmed, excessive))
+    checked = [kept, survived, alarmed, excessive]
+    for view in VIEWS:
+        limits = [n for each in results.values() for n in each.printed.get(view, ())]
+        if limits:
+            checked.append(limit_rate(view, map(bool, limits)))
+            print(f"Reports with a memory limit, {view}: {checked[-1]}")
+    return all(rate.is_met for rate in checked)
 
 
 def main() -> bool:

@@ -5,30 +5,24 @@ import re
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterator, Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
 
-import miniet
 from benchmarks.workloads.http2 import TIMEOUT_S
-from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.doctor.finding import Confidence, Finding, How
-from miniet.diagnosis.evidence import collect
-from miniet.diagnosis.evidence.merge import merge
-from miniet.diagnosis.report.doctor_page import one_limit
 from miniet.memory.predict import MemoryLimit
 
-from .cgroup import memory_limit, tighten
+from .cgroup import memory_limit, remove_limit, tighten
 from .client import PASSWORD
 from .fixes import fix_client, run_fixed_client
 from .generate import RUN_ERRORS, write_json
 from .incident import Incident, run_incident
 from .plan import CAUSES, IN_BACKEND, MIB, Plan, Planted, plan_incident
-from .restarts import SECOND_RESTART, Visits
-from .score import KINDS, Followed, Trial
+from .restarts import SECOND_RESTART, Printed, Visits
+from .score import KINDS, NO_LIMIT, Followed, Trial
 from .servers import ServerError
 from .truth import Reading, read
-from .views import collect_live, credentials_for
 
 ADVICE_FILE = "advice.json"
 _ENDED_BY_RESTART = ("watch-leak", "connection-leak", "watch-backlog")
@@ -41,6 +35,7 @@ etcd holds these entries for a while, even if it has truncated its raft log. Pip
 writes are less effective here, because etcd applies them in batches.
 """
 _RAISE = re.compile(r"(?i)(?:raise the|check that any) memory limit")
+_REMOVE = "If it has a memory limit, first remove that"
 _LIMIT = re.compile(
     r"limit(?::| to| is at least)\D*(\d+) MiB(?:, with GOMEMLIMIT=(\w+))?"
 )
@@ -60,14 +55,17 @@ def follow_advice(seed: int, folder: Path) -> str:
     """Run one incident and its remedies, save the result, return a progress line."""
     plan = plan_incident(seed)
     folder.mkdir(parents=True, exist_ok=True)
-    trials = [_under_tight_limit(plan, folder, view) for view in ("host", "remote")]
+    printed: Printed = {}
+    trials = [
+        _under_tight_limit(plan, folder, view, printed) for view in ("host", "remote")
+    ]
     with run_incident(plan) as incident:
-        before = Visits(incident, folder)
+        before = Visits(incident, folder, printed)
         before.diagnose("before-advice")
         diagnosis = before.reports["before-advice, host"]
         # From here on, stored data grows gradually instead of by a bulk load.
         incident.plan = replace(plan, is_restarted=False)
-        after = Visits(incident, folder)
+        after = Visits(incident, folder, printed)
         operator = _Operator(incident, after)
         result = Followed(str(plan))
         if diagnosis.findings:
@@ -88,44 +86,46 @@ def follow_advice(seed: int, folder: Path) -> str:
         has_worked = result.is_promise_kept
         problems = list(after.new_problems(before.kinds, has_worked=has_worked))
         if after.asks_for_restart:
-            again = Visits(incident, folder)
+            again = Visits(incident, folder, printed)
             incident.member.environment.pop("GOMEMLIMIT", None)
             incident.start()
             incident.background.run(_FIRST_REQUESTS)
             again.diagnose(SECOND_RESTART)
             problems += again.new_problems(before.kinds, has_worked=has_worked)
             trials += _after_second_restart(incident, again, operator.fixed)
-    trials += _after_plain_restart(plan, folder)
-    result = replace(result, trials=trials, new_problems=problems)
+    trials += _after_plain_restart(plan, folder, printed)
+    result = replace(result, trials=trials, new_problems=problems, printed=printed)
     write_json(folder / ADVICE_FILE, asdict(result))
     return "; ".join(result.row())
 
 
-def _under_tight_limit(plan: Plan, folder: Path, view: str) -> Trial:
+def _under_tight_limit(plan: Plan, folder: Path, view: str, printed: Printed) -> Trial:
     """Diagnose a member under a tight memory limit, and follow all steps in order.
 
-    The limit changes only when the report asks for a change.
+    The limit changes only when a report asks for a change. A report from another host
+    has no limit, so after its steps the member is diagnosed again on its own host.
     """
     with run_incident(replace(plan, limit_bytes=0)) as incident:
         incident.plan, member = replace(plan, is_restarted=False), incident.member
-        visits, operator = Visits(incident, folder), _Operator(incident)
+        visits, operator = Visits(incident, folder, printed), _Operator(incident)
         share = plan.random("limit").uniform(*_TIGHT_SHARES)
         operator.limits.append(tighten(member, share))
         visits.diagnose(f"tight-limit-{view}")
-        evidence = collect_live(incident, view)
-        if Facts(evidence).needs_value_sizes:  # the report asks for the data directory
-            evidence = merge([evidence, collect(member.data_dir)])
-        diagnosis = miniet.diagnose(evidence, credentials=credentials_for(incident))
-        printed, last_paragraph = one_limit(evidence.capture, diagnosis)
-        if not printed:  # the report asks for a diagnosis on the host
-            evidence = collect_live(incident, "host")
-            diagnosis = miniet.diagnose(evidence, credentials=credentials_for(incident))
-            _, last_paragraph = one_limit(evidence.capture, diagnosis)
+
+        def follow_report(moment: str, view: str) -> Generator[str, None, str]:
+            yield f"the {view} diagnosis"
+            diagnosis, last_paragraph = visits.diagnose_live(moment, view)
+            for finding in diagnosis.findings:
+                yield f"the {view} report's steps for {finding.kind}"
+                operator.follow(finding, last_paragraph)
+            return last_paragraph
 
         def stages() -> Iterator[str]:
-            for finding in diagnosis.findings:
-                yield f"the steps for {finding.kind}"
-                operator.follow(finding, last_paragraph)
+            last_paragraph = yield from follow_report("tight-limit-steps", view)
+            if view == "remote":
+                if operator.limits[-1] == NO_LIMIT:
+                    yield from _usual_load(incident, operator.fixed)
+                last_paragraph = yield from follow_report("after-remote-steps", "host")
             yield "the restart with the advised limit"
             operator.set_limit(last_paragraph)
             incident.restart()
@@ -138,7 +138,7 @@ def _under_tight_limit(plan: Plan, folder: Path, view: str) -> Trial:
         bool(operator.fixed),
         failure,
         earlier=earlier,
-        printed=[*visits.printed, printed],
+        printed=visits.printed,
         peak=member.peak_bytes,
     )
 
@@ -160,11 +160,11 @@ def _after_second_restart(
     return [replace(each, restart="second", printed=visits.printed) for each in trials]
 
 
-def _after_plain_restart(plan: Plan, folder: Path) -> list[Trial]:
+def _after_plain_restart(plan: Plan, folder: Path, printed: Printed) -> list[Trial]:
     """Run the incident again, restart without any fix, and try the lowest limit."""
     with run_incident(plan) as incident:
         incident.plan = replace(plan, is_restarted=False)
-        visits = Visits(incident, folder)
+        visits = Visits(incident, folder, printed)
         incident.restart()
         incident.background.run(_FIRST_REQUESTS)
         visits.diagnose("plain-restart")
@@ -248,7 +248,10 @@ class _Operator:
             planted = None  # such a finding asks for more evidence, not for a fix
         for step in finding.steps:
             text = f"{step.precondition} {step.text}"
-            if self.limits and _RAISE.search(text):
+            if self.limits and _REMOVE in text:
+                remove_limit(incident.member)
+                self.limits.append(NO_LIMIT)
+            elif self.limits and _RAISE.search(text):
                 self.set_limit(f"{text} {last_paragraph}", self.limits[-1])
             if step.how is How.START_WITH:
                 for word in step.arguments:

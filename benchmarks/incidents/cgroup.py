@@ -47,6 +47,13 @@ def tighten(member: Member, share: float) -> int:
     return limit
 
 
+def remove_limit(member: Member) -> None:
+    """Remove the memory limit of a running member."""
+    cgroup = member.cgroup
+    name, value = ("limit_in_bytes", "-1") if cgroup.is_v1 else ("max", "max")
+    (cgroup.path / f"memory.{name}").write_text(value)
+
+
 def evict(folder: Path) -> None:
     """Drop files from the page cache, so that their next reader is charged for them."""
     for path in filter(Path.is_file, folder.rglob("*")):

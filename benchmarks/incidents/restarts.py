@@ -5,20 +5,25 @@ from pathlib import Path
 
 import miniet
 from miniet.diagnosis.doctor.diagnosis import Diagnosis
+from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.doctor.finding import Finding, How
+from miniet.diagnosis.evidence import Evidence, collect
+from miniet.diagnosis.evidence.merge import merge
 from miniet.diagnosis.report.doctor_page import one_limit
 from miniet.memory.predict import MemoryLimit
 
 from .incident import Incident
-from .views import credentials_for, load_evidence, save_evidence
+from .views import collect_live, credentials_for, load_evidence, save_evidence
 
+Printed = dict[str, list[int]]
+"""For each view, the limit that each report advised, in bytes; 0 if it advised none."""
 SECOND_RESTART = "second-restart"
 """The label of the diagnosis after the second restart.
 
 By then, any memory spike that the first restart caused must be gone.
 """
 _VIEWS = ("host", "scrape-and-log")
-"""One view that includes the WAL, and one view that does not."""
+"""One view that can give a memory limit, and one that gives only findings."""
 _LEFT_IN_BACKEND = {
     "uncompacted": "history",
     "compacted": "free-pages",
@@ -36,8 +41,9 @@ def side_effects(incident: Incident) -> set[str]:
 class Visits:
     """The doctor's reports on one member, keyed by point in time and evidence view."""
 
-    def __init__(self, incident: Incident, folder: Path) -> None:
-        self._incident, self._folder = incident, folder
+    def __init__(self, incident: Incident, folder: Path, by_view: Printed) -> None:
+        """`by_view` collects the limits of all reports on one incident."""
+        self._incident, self._folder, self._by_view = incident, folder, by_view
         self.reports: dict[str, Diagnosis] = {}
         self.printed: list[int] = []
         """The memory limit that each report advised, in bytes; 0 if it advised none."""
@@ -49,11 +55,26 @@ class Visits:
         self._expected |= side_effects(self._incident)
         for view in _VIEWS:
             evidence = load_evidence(self._folder / moment, view)
-            report = miniet.diagnose(
-                evidence, credentials=credentials_for(self._incident)
-            )
-            self.reports[f"{moment}, {view}"] = report
-            self.printed.append(one_limit(evidence.capture, report)[0])
+            self.reports[f"{moment}, {view}"], _ = self._report(evidence, view)
+
+    def diagnose_live(self, moment: str, view: str) -> tuple[Diagnosis, str]:
+        """Diagnose one live view; return the report and its text on the memory limit.
+
+        On the host, also read the data directory if the report would ask for it.
+        """
+        evidence = collect_live(self._incident, view)
+        if view == "host" and Facts(evidence).needs_value_sizes:
+            evidence = merge([evidence, collect(self._incident.member.data_dir)])
+        (self._folder / moment).mkdir(exist_ok=True)
+        evidence.save(self._folder / moment / f"{view}.json")
+        return self._report(evidence, view)
+
+    def _report(self, evidence: Evidence, view: str) -> tuple[Diagnosis, str]:
+        report = miniet.diagnose(evidence, credentials=credentials_for(self._incident))
+        limit, text = one_limit(evidence.capture, report)
+        self.printed.append(limit)
+        self._by_view.setdefault(view, []).append(limit)
+        return report, text
 
     @property
     def kinds(self) -> set[str]:

@@ -1,8 +1,8 @@
 """Compares findings with the ground truth, and the scores with the accuracy targets."""
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 
 from .plan import IN_CONTAINER, MIB, REPLICATION
 from .truth import NOTABLE_BYTES, Truth
@@ -37,6 +37,8 @@ WRONG_PERCENT = 2
 PROMISE_FACTOR = 1.5
 LIMIT_FACTOR = 3
 """The highest acceptable ratio of an advised memory limit to the peak RSS."""
+NO_LIMIT = 0
+"""Stands for a memory limit that was removed."""
 MEASURED_SHARE, MEASURED_BYTES = 0.15, 8 * MIB
 """The relative and absolute tolerances for a size that a report labels `measured`.
 
@@ -67,6 +69,7 @@ _NEVER = (
     "Unqualified all-clear",
     "Wrong size as measured",
 )
+_HAS_LIMIT = "Report has a memory limit"
 
 
 @dataclass(frozen=True)
@@ -93,6 +96,8 @@ class Outcome:
     """Whether the report lists checks that it could not make."""
     is_overloaded: bool = False
     """Whether the machine's load average exceeded its number of CPUs."""
+    has_limit: bool = False
+    """Whether the report advises a memory limit."""
 
     @property
     def first(self) -> str:
@@ -180,7 +185,10 @@ class Trial:
     def __str__(self) -> str:
         load = "fixed clients" if self.has_fixed_clients else "same load"
         load += f", after the {self.restart} restart" * bool(self.restart)
-        limits = " > ".join(str(each // MIB) for each in (*self.earlier, self.limit))
+        limits = " > ".join(
+            "none" if each == NO_LIMIT else str(each // MIB)
+            for each in (*self.earlier, self.limit)
+        )
         use = f"peak {self.peak // MIB} MiB"
         use += f", but {self.demanded // MIB} MiB DEMANDED" * self.is_excessive
         return f"{limits} MiB, {load}: {self.failure or 'survived'}, {use}"
@@ -209,6 +217,8 @@ class Followed:
     trials: Sequence[Trial] = ()
     new_problems: Sequence[str] = ()
     """Findings after an advised restart that make the fix look harmful or useless."""
+    printed: Mapping[str, Sequence[int]] = field(default_factory=dict)
+    """For each view, the limit of every report, in bytes; 0 if it advised none."""
 
     @property
     def is_promise_kept(self) -> bool:
@@ -264,6 +274,11 @@ class Rate:
         return text if self.is_met else f"{text}, MISSES {target}%"
 
 
+def limit_rate(view: str, has_limits: Iterable[bool]) -> Rate:
+    """Count the reports with a memory limit. Only the host's evidence bounds one."""
+    return Rate.of(has_limits, at_most=100 if "host" in view else 0)
+
+
 def rates(view: str, outcomes: Sequence[Outcome]) -> dict[str, Rate]:
     """Score one view. Healthy servers do not count towards "Planted cause first".
 
@@ -291,6 +306,7 @@ def rates(view: str, outcomes: Sequence[Outcome]) -> dict[str, Rate]:
         "Wrong size as measured": Rate.of(
             (bool(each.wrong_sizes) for each in outcomes), at_most=0
         ),
+        _HAS_LIMIT: limit_rate(view, (each.has_limit for each in outcomes)),
     }
 
 
@@ -319,6 +335,8 @@ def regressions(view: str, outcomes: Sequence[Outcome]) -> Iterator[str]:
     for name in _NEVER:
         if score[name].count:
             yield f"{view}: {name}: {score[name].count}, recorded 0"
+    if not score[_HAS_LIMIT].is_met:
+        yield f"{view}: {_HAS_LIMIT}: {score[_HAS_LIMIT].count}, recorded 0"
 
 
 def confusion(outcomes: Sequence[Outcome], cause: str) -> str:

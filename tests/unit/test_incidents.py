@@ -21,6 +21,7 @@ from benchmarks.incidents.plan import (
 from benchmarks.incidents.restarts import SECOND_RESTART, Visits, side_effects
 from benchmarks.incidents.score import (
     KINDS,
+    NO_LIMIT,
     Claim,
     Followed,
     Outcome,
@@ -206,6 +207,7 @@ def test_benchmark_reports_success_rates_and_what_each_cause_was_diagnosed_as():
         "Healthy when planted": "1/10 (10%), MISSES 0%",
         "Unqualified all-clear": "1/10 (10%), MISSES 0%",
         "Wrong size as measured": "0/20 (0%)",
+        "Report has a memory limit": "0/20 (0%)",
     }
     assert rates("files", outcomes)["Planted cause first"].is_met
     assert confusion(outcomes, "raft-log") == "raft-log 8, healthy 1"
@@ -225,6 +227,13 @@ def test_scores_below_target_are_regressions_only_if_below_the_recorded_scores(
     score = rates("remote", outcomes)
     assert not score["Planted cause first"].is_met
     assert len(list(regressions("remote", outcomes))) == count
+
+
+@pytest.mark.parametrize(("view", "count"), [("host", 0), ("files", 1), ("remote", 1)])
+def test_memory_limit_from_another_host_is_a_regression(view, count):
+    hit = outcome(Truth({"raft-log": 200}, {}), "raft-log")
+    outcomes = [*[hit] * 32, replace(hit, has_limit=True)]
+    assert len(list(regressions(view, outcomes))) == count
 
 
 @pytest.mark.parametrize(
@@ -313,7 +322,7 @@ def diagnosis_of(**values):
 @pytest.mark.parametrize("moment", ["advised-restart", SECOND_RESTART])
 def test_repeated_restart_advice_is_penalized_only_after_the_second_restart(moment):
     evidence = written(2500, 1000, before=7400, flags=SHORT_LOG, snapshots=9, freed=400)
-    visits = Visits(Mock(), Mock())
+    visits = Visits(Mock(), Mock(), {})
     visits.reports[moment] = miniet.diagnose(evidence)
     assert visits.asks_for_restart
     assert any(visits.new_problems((), has_worked=True)) == (moment == SECOND_RESTART)
@@ -331,6 +340,17 @@ def test_simulated_operator_does_not_fix_a_client_if_the_finding_has_low_confide
     incident = Mock(plan=Mock(planted=[Mock(cause="lease-leak")]))
     advice._Operator(incident).follow(finding)
     assert fix.called == (confidence is not Confidence.POSSIBLE)
+
+
+def test_simulated_operator_removes_the_limit_before_steps_of_unknown_cost(monkeypatch):
+    incident = Mock(plan=Mock(planted=[]))
+    monkeypatch.setattr(advice, "remove_limit", incident.remove_limit)
+    operator = advice._Operator(incident)
+    operator.limits.append(500 * MIB)
+    operator.follow(miniet.diagnose(written(5000, 100_000)).findings[0])
+    calls = [name for name, *_ in incident.mock_calls]
+    assert calls.index("remove_limit") < calls.index("restart")
+    assert operator.limits == [500 * MIB, NO_LIMIT]
 
 
 @pytest.mark.parametrize(
