@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.etcd, pytest.mark.skipif(not ETCD, reason="no etcd 3.6
 
 @pytest.fixture(scope="module")
 def saved(tmp_path_factory):
-    """A scrape, the log and a heap profile of a member with a raft log of 70 MB."""
+    """Saved evidence of a member with a raft log of 70 MB, in three amounts."""
     folder = tmp_path_factory.mktemp("one-ledger")
     flags = ("--enable-pprof", "--unsafe-no-fsync")
     with RealEtcd(folder / "data", *flags, binary=ETCD) as etcd:
@@ -38,6 +38,7 @@ def saved(tmp_path_factory):
                 (folder / kind / name[:5]).write_bytes(content)
         for kind in ("profiled", "scraped"):
             (folder / kind / "etcd.log").write_text(etcd.log)
+        collect(etcd.client_url).save(folder / "host")
     return folder
 
 
@@ -68,7 +69,7 @@ def test_commands_show_the_same_memory_breakdown(saved, kind):
     assert ALLOCATION_FACTOR * payload == pytest.approx(doctor["raft-log"], rel=0.01)
 
 
-@pytest.mark.parametrize("kind", ["profiled", "scraped"])
+@pytest.mark.parametrize("kind", ["host", "profiled", "scraped"])
 def test_doctor_and_predict_advise_the_same_flags_and_memory_limit(saved, kind):
     pages = [
         run("doctor", saved / kind, "--verbose"),
@@ -78,5 +79,7 @@ def test_doctor_and_predict_advise_the_same_flags_and_memory_limit(saved, kind):
         set(re.findall(r"--snapshot-[a-z-]+=\d+|limit of \d+ MiB", " ".join(p.split())))
         for p in pages
     )
-    assert len(doctor) == 3
-    assert predict == doctor
+    assert sum(each.startswith("--") for each in doctor) == 2
+    assert sum(each.startswith("limit") for each in doctor) == (kind == "host")
+    # Without a limit, `predict --limit` prints only what is missing.
+    assert predict == (doctor if kind == "host" else set())

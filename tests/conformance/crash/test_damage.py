@@ -178,7 +178,7 @@ def test_backend_that_is_not_an_lmdb_file_is_rejected(
     files = Files(copied(good, tmp_path / "data"))
     files.db.write_bytes(bytes(65536))
     (line,) = ForkedServed(files.data_dir).refused().splitlines()
-    assert f"{files.db}: the database is not an LMDB file (offset 0)" in line
+    assert f"{files.db}: both meta pages of the database are invalid" in line
 
 
 # A torn end is no damage: nothing in it was acknowledged.

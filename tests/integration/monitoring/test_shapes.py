@@ -22,6 +22,7 @@ from tests.support.member_series import (
     list_burst,
     simulate,
 )
+from tests.unit.diagnosis.doctor.members import on_host
 
 STEP, AT, END = 60, 7 * HOUR, 12 * HOUR
 
@@ -31,7 +32,7 @@ def few_points(monkeypatch):
     monkeypatch.setattr(period, "POINTS", 12)
 
 
-def diagnose(load, end=END, *, keep=bool, limit=0, log=None, down_s=None):
+def diagnose(load, end=END, *, keep=bool, limit=0, log=None, down_s=None, host=False):
     more = {series.LIMIT: limit * MIB}
     samples = [
         replace(each, series={k: n for k, n in each.series.items() if keep(k)} | more)
@@ -39,7 +40,8 @@ def diagnose(load, end=END, *, keep=bool, limit=0, log=None, down_s=None):
     ]
     history = History(gaps=series.gaps_in(samples), down_s=down_s)
     part = series.series_part("test", samples, history)
-    return miniet.diagnose(merge([replace(part, log=log)]))
+    evidence = merge([replace(part, log=log)])
+    return miniet.diagnose(on_host(evidence) if host else evidence)
 
 
 def kinds(diagnosis):
@@ -62,10 +64,13 @@ def test_sawtooth_memory_pattern_produces_no_finding_even_across_a_restart(minut
 
 
 def test_large_raft_log_sawtooth_is_reported_even_when_memory_is_at_its_lowest():
-    found = diagnose(lambda _: Load(value_bytes=20_000), 5 * 5000 + 300)
+    incident = lambda _: Load(value_bytes=20_000), 5 * 5000 + 300
+    found = diagnose(*incident)
     assert kinds(found) == ["raft-log"]
     assert "cycles" in found.findings[0].title
-    assert found.limits[0].limit_bytes > 3500 * MIB > 3 * found.ledger.total_bytes
+    assert not found.limits
+    worst = diagnose(*incident, host=True).limits[0]
+    assert worst.limit_bytes > 3500 * MIB > 3 * found.ledger.total_bytes
 
 
 def test_doctor_finds_a_spikes_time_and_cause_and_advises_a_limit_above_it():
@@ -76,7 +81,8 @@ def test_doctor_finds_a_spikes_time_and_cause_and_advises_a_limit_above_it():
     assert ledgers[AT].size(Part.RANGES) == pytest.approx(600 * MIB, rel=0.2)
     assert all(each.total_bytes == each.resident_bytes for each in ledgers.values())
     assert ledgers[END] == found.ledger
-    assert found.limits[0].limit_bytes >= ledgers[AT].resident_bytes
+    worst = diagnose(list_burst(AT, STEP, restarts=False), host=True).limits[0]
+    assert worst.limit_bytes >= ledgers[AT].resident_bytes
 
 
 @pytest.mark.parametrize("dropped", ["", STARTED, "go_memstats_heap_idle_bytes"])
@@ -213,10 +219,14 @@ def test_leak_that_no_metric_explains_is_not_blamed_on_normal_traffic():
 
 
 def test_raft_log_is_blamed_when_large_writes_follow_hours_of_small_ones():
-    found = diagnose(lambda now: Load(value_bytes=50_000 if now > END - 600 else 1200))
+    def load(now):
+        return Load(value_bytes=50_000 if now > END - 600 else 1200)
+
+    found = diagnose(load)
     assert kinds(found)[0] == "raft-log"
     assert found.ledger.size(Part.RAFT_LOG) > 500 * MIB
-    assert found.limits[0].limit_bytes > 105_000 * 50_000  # a full log of such writes
+    worst = diagnose(load, host=True).limits[0]
+    assert worst.limit_bytes > 105_000 * 50_000  # a full log of such writes
 
 
 def test_database_growth_gets_a_quota_forecast_and_is_not_a_leak():
