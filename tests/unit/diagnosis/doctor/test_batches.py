@@ -111,8 +111,11 @@ def test_value_sizes_come_only_from_a_current_copy_or_the_members_own_file(
     files = Files(path="db", store="bbolt", disk_bytes=MIB, is_in_use=is_in_use)
     capture = replace(old.capture, files=files)
     data = replace(Evidence.part(Kind.DATA, "db"), keys=old.keys, capture=capture)
-    report = page(merge([replace(scanned(SMALL + later), keys=None), data]))
-    assert ("depends on the sizes of the values" not in report) == is_covered
+    evidence = merge([replace(scanned(SMALL + later), keys=None), data])
+    likely, most = Facts(evidence).batch_range
+    assert (likely == most) == is_covered
+    # Otherwise only the backend's size bounds the batch, which suffices if it is small.
+    assert ("depends on the sizes of the values" in page(evidence)) == (later is LARGE)
 
 
 def test_no_memory_limit_is_advised_if_old_revisions_may_contain_large_values():
