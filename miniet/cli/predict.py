@@ -25,6 +25,7 @@ from miniet.diagnosis.doctor.diagnosis import diagnose
 from miniet.diagnosis.doctor.ledger import reconciled
 from miniet.diagnosis.doctor.limit import Sizing
 from miniet.diagnosis.doctor.withheld import (
+    CLIENTS,
     WRITE_RATE,
     unbounded_files,
     unknown_flags,
@@ -35,6 +36,7 @@ from miniet.diagnosis.doctor.withheld import (
 from miniet.diagnosis.evidence import Evidence
 from miniet.diagnosis.evidence.formats.documents import load_json
 from miniet.diagnosis.report import text
+from miniet.diagnosis.report.doctor_page import one_limit
 from miniet.diagnosis.report.document import Document, Paragraph
 from miniet.diagnosis.report.forecast import Forecast, forecast_page
 from miniet.diagnosis.report.limit import limit_page
@@ -298,6 +300,7 @@ def _limit_report(
     limit, observed = limits
     title = f"Memory limit for {subject.title}"
     missing = subject.why_no_limit() if isinstance(subject, _Captured) else ""
+    missing = missing or bool(limit.unknown) * CLIENTS
     missing = missing or limit.lacks_write_rate * f"{WRITE_RATE}; pass --write-rate"
     document = {
         "profile": subject.profile.name,
@@ -305,8 +308,10 @@ def _limit_report(
         "limit_for_observed_workload": None if missing else to_json(observed),
     }
     if missing:
-        note = withheld_note(missing)
-        return Document(title, [Paragraph(note)]), document | {"notes": [note]}
+        notes = [withheld_note(missing)]
+        if isinstance(subject, _Captured):
+            notes = [*subject.startup_need(), *notes]
+        return Document(title, [*map(Paragraph, notes)]), document | {"notes": notes}
     page = limit_page(title, limit, listing_clients=listing_clients, observed=observed)
     return page, document
 
@@ -334,7 +339,7 @@ def _notes(subject: "_Load | _Captured") -> Iterator[str]:
     if isinstance(subject, _Captured):
         given = subject.variables
         yield from file_notes(subject.capture)
-        if given.keys() & _LOG_FLAGS.values():
+        if given.keys() & _LOG_FLAGS.values() and not subject.why_no_limit():
             yield (
                 "This limit holds only once new writes have truncated the raft log: "
                 "the first restart with new flags still reads the present WAL."
@@ -478,6 +483,12 @@ class _Captured:
         checks = unbounded_files, unknown_values, unknown_writes, unknown_flags
         return next(filter(None, (check(case) for check in checks)), "")
 
+    def startup_need(self) -> Iterator[str]:
+        """Yield the doctor's sentence on what etcd needs to start on these files."""
+        diagnosis = diagnose(replace(self.evidence, capture=self.capture))
+        if diagnosis.startup_limit_bytes:
+            yield one_limit(self.capture, diagnosis)[1]
+
     def limits(self, listing_clients: int, write_rate: int | None) -> _Limits:
         evidence, capture = self.evidence, self.capture
         rate = _write_rate(write_rate, capture.counts)
@@ -493,7 +504,7 @@ class _Captured:
         is_same = capture.profile == evidence.capture.profile
         if is_same and not self.variables and self.peer_count is None and rate is None:
             diagnosis = diagnose(evidence, listing_clients=listing_clients)
-            if case.is_running and diagnosis.limits:
+            if diagnosis.limits:
                 return diagnosis.limits[0], diagnosis.observed_limit
         known = case.facts.replication
         replication = replace(

@@ -51,11 +51,11 @@ def unbounded_files(case: Case) -> str:
     """Return what is unknown about the member's files; empty if nothing is.
 
     A restart loads the WAL, and files on a tmpfs count against the limit. No metric
-    bounds either of them.
+    bounds either of them. The files alone do not show the clients.
     """
     facts, process = case.facts, case.evidence.process
     if not case.is_running:
-        return "" if case.knows("raft_entry_count") else CLIENTS
+        return CLIENTS
     if process is None or process.tmpfs_bytes is None:
         wal = "the WAL and " * (case.evidence.wal is None)
         return f"{wal}whether the data is on a tmpfs; {_ON_HOST}"
@@ -72,10 +72,9 @@ def unbounded_files(case: Case) -> str:
 def unknown_values(case: Case) -> str:
     """Return how to obtain the sizes of the values; empty if they are known enough."""
     files = case.capture.files
-    is_damaged = files is not None and bool(files.damages)
-    if not (case.facts.needs_value_sizes if case.is_running else is_damaged):
+    if not case.facts.needs_value_sizes:
         return ""
-    if is_damaged:
+    if files is not None and files.damages:
         return "the sizes of the values, which the damaged files do not show"
     return (
         "the sizes of the values, which decide what a defragmentation needs; pass "
@@ -87,8 +86,6 @@ def unknown_writes(case: Case) -> str:
     """Return why the size of later writes is unknown; empty if it is known."""
     facts = case.facts
     if not facts.knows_write_size:
-        if not case.is_running:
-            return CLIENTS
         return f"the size of the writes, of which too few were measured; {_RETRY}"
     is_new = facts.is_restarted and 0 < facts.uptime_s < RECENT_S
     if is_new and facts.load_count < LEARNT_ENTRIES and not facts.was_oom_killed:
@@ -111,6 +108,6 @@ def unknown_flags(case: Case) -> str:
         each = max(each, facts.mean_entry_bytes)
     full = each * max(facts.full_log_count, facts.snapshot_count, facts.write_count_max)
     is_large = full > facts.least_limit_bytes + SEGMENT_BYTES
-    if not is_large or not case.is_running or case.is_miniet:
+    if not is_large or case.is_miniet:
         return ""
     return "the raft log flags; also pass `miniet doctor` etcd's startup log"

@@ -7,7 +7,6 @@ from miniet.common.units import MIB, counted, rough_size, size
 from miniet.diagnosis.doctor.limit import limit_text
 from miniet.diagnosis.report.document import Block, Command, Document, Paragraph
 from miniet.diagnosis.report.sheet import Column, Scale, Sheet
-from miniet.memory.components import GoComponent
 from miniet.memory.predict import MemoryLimit
 from miniet.memory.predict.limit import CACHE_BYTES, STEP_BYTES, Saving, Situation, Term
 from miniet.memory.predict.raft_log import SNAPSHOT_COUNT
@@ -153,9 +152,8 @@ def _lowered(limit: MemoryLimit, saved_bytes: int) -> str:
     The report prints the reduced limit so that readers need not subtract. A large
     saving is rounded, and its rounding error can exceed the limit that remains.
     """
-    least = "no less than " if limit.unknown else ""
     go_limit = limit.go_limit_bytes and limit.go_limit_bytes - saved_bytes
-    return least + limit_text(limit.limit_bytes - saved_bytes, go_limit)
+    return limit_text(limit.limit_bytes - saved_bytes, go_limit)
 
 
 def flags_text(saving: Saving) -> str:
@@ -191,19 +189,18 @@ def limit_verdict(
     peak = f" Usage peaks {_name(limit.largest.situation, listing_clients)}."
     if limit.terms.get(Term.OPERATION, 0) < _PEAK_SHARE * limit.largest.live_bytes:
         peak = ""
-    least = "at least " if limit.unknown else ""
     subject = "In the worst case, the member" if is_worst_case else "The member"
     if observed and observed.limit_bytes < limit.limit_bytes:
         is_filling = observed.log_entry_count < limit.log_entry_count
         subject = (
             "The workload observed so far needs "
-            f"{least}{limit_text(observed.limit_bytes, observed.go_limit_bytes)}"
+            f"{limit_text(observed.limit_bytes, observed.go_limit_bytes)}"
             f"{', but the raft log is not full yet' * is_filling}. In the worst case, "
             "the member"
         )
     return (
         f"{subject} needs a container memory limit of "
-        f"{least}{limit_text(limit.limit_bytes, limit.go_limit_bytes)}.{peak}"
+        f"{limit_text(limit.limit_bytes, limit.go_limit_bytes)}.{peak}"
     )
 
 
@@ -275,10 +272,4 @@ def _remarks(limit: MemoryLimit) -> Iterator[str]:
             "The raft log is still growing. Once it is full of entries of the "
             "current size, live memory will reach about "
             f"{rough_size(limit.longest_log.live_bytes)}; recalculate the limit then."
-        )
-    if limit.unknown:
-        names = ", ".join(GoComponent(key).label for key in limit.unknown)
-        yield (
-            "The limit does not cover these components, for which no data is "
-            f"available: {names}."
         )

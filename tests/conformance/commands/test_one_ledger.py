@@ -83,3 +83,12 @@ def test_doctor_and_predict_advise_the_same_flags_and_memory_limit(saved, kind):
     assert sum(each.startswith("limit") for each in doctor) == (kind == "host")
     # Without a limit, `predict --limit` prints only what is missing.
     assert predict == (doctor if kind == "host" else set())
+
+
+def test_predict_states_only_the_doctors_startup_need_for_a_data_directory(saved):
+    [need] = re.findall(r"etcd needs \d+ MiB to start", run("doctor", saved / "data"))
+    words = "predict", "--data", saved / "data", "--limit"
+    page = run(*words)
+    assert need in page
+    assert "limits: {memory" not in page
+    assert json.loads(run(*words, "--json"))["limit"] is None
