@@ -12,6 +12,9 @@ from pathlib import Path
 
 from miniet.backend import import_bolt_file, is_bolt_file, is_lmdb_file, open_tree_file
 from miniet.common.schema import (
+    ALARM_BUCKET,
+    AUTH_BUCKET,
+    AUTH_ENABLED_KEY,
     CLUSTER_BUCKET,
     CLUSTER_VERSION_KEY,
     CONSISTENT_INDEX_KEY,
@@ -21,6 +24,7 @@ from miniet.common.schema import (
 from miniet.common.terminal import get_logger
 from miniet.engine.apply import depends_on_release
 from miniet.engine.request_codec import decode
+from miniet.engine.requests import AlarmAction, AlarmRequest, AuthRequest
 from miniet.engine.v2_tree import member_in_snapshot
 from miniet.engine.versions import check_cluster_version
 from miniet.errors import DataError
@@ -91,6 +95,10 @@ def _check_replay(database: Path, wal: Path) -> None:
     if not is_bolt_file(database) or not wal.is_dir():
         return
     version, _, applied_index = _read_cluster(database)
+    # Releases disagree only about authentication, and about what NOSPACE rejects.
+    with closing(open_tree_file(database)) as file:
+        has_auth = dict(file.pairs(AUTH_BUCKET)).get(AUTH_ENABLED_KEY) == b"\x01"
+        may_reject = has_auth or any(file.pairs(ALARM_BUCKET))
     log = load_log(wal, database.parent)
     first, end = max(applied_index + 1, log.first_index()), log.last_index() + 1
     for entry in log.entries(first, end, NO_LIMIT) if first < end else ():
@@ -98,7 +106,11 @@ def _check_replay(database: Path, wal: Path) -> None:
             continue
         with suppress(ValueError):  # the replay reports an unreadable entry
             _, request, identity = decode(entry.data)
-            if depends_on_release(request, identity):
+            may_reject |= isinstance(request, AuthRequest) or (
+                isinstance(request, AlarmRequest)
+                and request.action == AlarmAction.ACTIVATE
+            )
+            if may_reject and depends_on_release(request, identity):
                 raise DataError(
                     f"the outcome of entry {entry.index} depends on etcd's release",
                     path=os.fspath(wal),

@@ -225,3 +225,21 @@ def test_conversion_needs_the_release_only_to_replay_a_disputed_entry(tmp_path):
         pass
     with miniet.Server(etcd.data_dir, convert_etcd_data=True) as server:
         assert server.dump() == {"a": ""}
+
+
+@pytest.mark.parametrize("has_alarm", [False, True])
+def test_nested_txn_without_auth_is_disputed_only_under_an_alarm(tmp_path, has_alarm):
+    put = {"request_put": {"key": b"a"}}
+    with RealEtcd(tmp_path / "data", *SOON, *LATE) as etcd:
+        with ApiClient(etcd.client_url.removeprefix("http://")) as client:
+            if has_alarm:
+                client.call("Alarm", action="ACTIVATE", memberID=1, alarm="NOSPACE")
+            client.call("Txn", success=[{"request_txn": {"success": [put]}}])
+        etcd.kill()
+    server = miniet.Server(etcd.data_dir, convert_etcd_data=True)
+    if has_alarm:
+        with pytest.raises(DataError, match="depends on etcd's release"):
+            server.start()
+    else:
+        with server:
+            assert server.dump() == {"a": ""}
