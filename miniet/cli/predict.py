@@ -390,6 +390,8 @@ class _Load:
         peer_count: int | None,
     ) -> Self:
         workload = replace(Workload.load(file) if file else Workload(), **given)
+        if "keys" in given:  # also a single one, which is the default
+            workload = replace(workload, puts=max(1, workload.puts))
         profile = profile_of(name or DEFAULT_RELEASE)
         if len([*workload.stages(profile)]) == 1:  # only the empty server
             raise ValueError("nothing to predict: pass --puts, --server or --data")

@@ -160,7 +160,7 @@ class Workload:
         """
         for name in () if self.put_count else _OF_KEYS:
             if getattr(self, name) != getattr(Workload(), name):
-                raise ValueError(f"{name} has no effect without keys; set keys or puts")
+                raise ValueError(f"{name} has no effect without puts; set puts")
         member = PlannedMember(
             profile,
             snapshot_count=self.snapshot_count or None,

@@ -42,6 +42,12 @@ def test_each_key_gets_at_least_one_put(puts, is_same, output):
     assert (predict("--keys=100k", *puts, *output).output == one_each.output) == is_same
 
 
+def test_single_key_gets_a_put():
+    assert stages("--keys=1", "--value-size=1MiB") == stages(
+        "--puts=1", "--value-size=1MiB"
+    )
+
+
 def test_keys_option_replaces_the_puts_that_a_file_implies(tmp_path):
     (file := tmp_path / "load.toml").write_text('keys = "100k"')
     assert stages(f"--workload={file}", "--keys=10") == stages("--keys=10")
@@ -50,9 +56,9 @@ def test_keys_option_replaces_the_puts_that_a_file_implies(tmp_path):
 @pytest.mark.parametrize(
     ("words", "error"),
     [
-        ("--value-size=1MiB", "value_size has no effect without keys"),
-        ("--watchers=5 --ranges=8", "ranges has no effect without keys"),
-        ("--deletes=1000", "deletes has no effect without keys"),
+        ("--value-size=1MiB", "value_size has no effect without puts"),
+        ("--watchers=5 --ranges=8", "ranges has no effect without puts"),
+        ("--deletes=1000", "deletes has no effect without puts"),
         ("--quota-backend-bytes=8GiB", "nothing to predict"),
     ],
 )
