@@ -18,10 +18,10 @@ from miniet.embedded.cluster.layout import (
     checked_flags,
     has_foreign_data,
     read_addresses,
-    save_addresses,
+    save_layout,
 )
 from miniet.embedded.cluster.member import MINIET as MINIET
-from miniet.embedded.cluster.member import Member, is_miniet
+from miniet.embedded.cluster.member import Member, is_miniet, names_miniet
 from miniet.embedded.cluster.ports import free_ports, release_ports
 from miniet.embedded.cluster.status import UNKNOWN
 from miniet.embedded.gate import UNNAMED
@@ -179,9 +179,10 @@ class Cluster:
         try:
             self._prepare()
             self._start_members()
-            if self.data_dir is not None and is_miniet(self._command):
-                # No member has a real etcd's data now.
-                save_addresses(Path(self.data_dir), self._addresses)
+            if self.data_dir is not None and not self._owns_data:
+                # A miniet that has started holds no real etcd's data.
+                is_foreign = not names_miniet(self._command)
+                save_layout(Path(self.data_dir), self._addresses, is_foreign=is_foreign)
             self._add_users()
             self._is_started = True
         except BaseException:  # KeyboardInterrupt, too, must end the processes
@@ -387,7 +388,7 @@ class Cluster:
         )
         self._owns_data = not has_foreign_data(directory, addresses)
         if self._owns_data:
-            save_addresses(directory, addresses)
+            save_layout(directory, addresses, is_foreign=False)
         group = ProcessGroup()
         self._to_stop.callback(group.close)
         # Maps each member's advertised peer port to the port on which it really
@@ -459,7 +460,7 @@ class Cluster:
         ]
         if self.data_dir is None:
             flags.append("--unsafe-no-fsync")
-        elif self._owns_data and is_miniet(self._command):
+        elif self._owns_data and names_miniet(self._command):
             flags.append("--convert-etcd-data")  # an earlier cluster may have run etcd
         return Member(
             address.name,

@@ -11,6 +11,8 @@ from miniet.server.errors import ConfigError, StartError
 from miniet.server.settings.keywords import as_flags
 
 _PORTS_FILE = "cluster.json"
+_FOREIGN_FILE = "foreign-data"
+"""Exists while the members hold a real etcd's data that no `Cluster` created."""
 MEMBER_FLAGS = {
     "name",
     "data-dir",
@@ -56,17 +58,23 @@ def read_addresses(
     return wanted or _free_addresses(size)
 
 
-def save_addresses(directory: Path, addresses: Sequence[Address]) -> None:
-    """Save the names and ports, which marks the members' data as the cluster's own."""
+def save_layout(
+    directory: Path, addresses: Sequence[Address], *, is_foreign: bool
+) -> None:
+    """Save the names and ports, and the result of a later `has_foreign_data`."""
+    if is_foreign:
+        (directory / _FOREIGN_FILE).touch()
+    else:
+        (directory / _FOREIGN_FILE).unlink(missing_ok=True)
     if not (file := directory / _PORTS_FILE).exists():
         file.write_text(json.dumps([asdict(each) for each in addresses], indent=1))
 
 
 def has_foreign_data(directory: Path, addresses: Sequence[Address]) -> bool:
     """Return whether a member has data that no `Cluster` created."""
-    return not (directory / _PORTS_FILE).exists() and any(
-        (directory / each.name / "member").exists() for each in addresses
-    )
+    if (directory / _PORTS_FILE).exists():
+        return (directory / _FOREIGN_FILE).exists()
+    return any((directory / each.name / "member").exists() for each in addresses)
 
 
 def checked_flags(flags: Sequence[str], settings: Mapping[str, Any]) -> tuple[str, ...]:

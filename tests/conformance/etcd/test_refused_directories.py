@@ -7,6 +7,7 @@ import signal
 import subprocess
 import sys
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 
@@ -20,6 +21,7 @@ from tests.support.real_etcd import RealEtcd
 pytestmark = pytest.mark.etcd
 
 DB = "member/snap/db"
+MINIET_SCRIPT = str(Path(sys.executable).with_name("miniet"))
 WAYS_FORWARD = r"miniet inspect.*a snapshot.*--convert-etcd-data.*convert_etcd_data"
 PAIR = {"key": "aw==", "value": "dg=="}
 
@@ -145,16 +147,17 @@ def test_interrupted_conversion_finishes_unless_an_etcd_has_run_since(etcd, tmp_
     assert_refused(etcd.data_dir, etcd.data_dir)
 
 
-def test_cluster_converts_the_data_that_a_cluster_created(tmp_path):
+@pytest.mark.parametrize("options", [{}, {"command": [MINIET_SCRIPT, "serve"]}])
+def test_cluster_converts_the_data_that_a_cluster_created(tmp_path, options):
     with miniet.Cluster(2, tmp_path, command=program("etcd", "3.6")) as cluster:
         cluster.load({"k": "v"})
-    with miniet.Cluster(2, tmp_path) as cluster:
+    with miniet.Cluster(2, tmp_path, **options) as cluster:
         assert cluster.dump() == {"k": "v"}
 
 
 def test_cluster_converts_other_data_only_on_request(etcd, tmp_path):
-    with miniet.Cluster(1, tmp_path, command=program("etcd", "3.6")):
-        pass
+    with miniet.Cluster(1, tmp_path, command=program("etcd", "3.6")) as cluster:
+        endpoints = cluster.endpoints
     before = fingerprint(etcd.data_dir)
     for _ in range(2):  # a refused attempt must not make the data the cluster's own
         with (
@@ -165,6 +168,5 @@ def test_cluster_converts_other_data_only_on_request(etcd, tmp_path):
     assert fingerprint(etcd.data_dir) == before
     with miniet.Cluster(1, tmp_path, convert_etcd_data=True) as cluster:
         assert cluster.dump() == {"k": "v"}
-        endpoints = cluster.endpoints
     with miniet.Cluster(1, tmp_path) as cluster:
         assert cluster.endpoints == endpoints
