@@ -40,15 +40,17 @@ def copy_private(source: os.PathLike[str], target: os.PathLike[str]) -> None:
 
 
 def _open(path: str, flags: int) -> int:
+    is_new = not os.path.exists(path)
     # Truncate last, so that a file that cannot be made private keeps its contents.
     fd = os.open(path, flags & ~os.O_TRUNC, _MODE)
     try:
         if stat.S_ISREG(os.fstat(fd).st_mode):
-            if IS_UNIX:
+            if IS_UNIX and not is_new:
                 os.fchmod(fd, _MODE)
             if flags & os.O_TRUNC:
                 os.ftruncate(fd, 0)
     except OSError as error:
         os.close(fd)
-        raise OSError(error.errno, error.strerror, path) from None
+        reason = f"cannot make the file private ({error.strerror}); choose a new path"
+        raise OSError(error.errno, reason, path) from None
     return fd

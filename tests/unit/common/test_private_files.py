@@ -14,7 +14,7 @@ def mode_of(path):
 
 @pytest.mark.parametrize("mode", ["w", "wb", "a", "x"])
 def test_new_file_is_private_from_its_creation(tmp_path, monkeypatch, mode):
-    monkeypatch.setattr(os, "fchmod", lambda fd, mode: None)
+    monkeypatch.delattr(os, "fchmod")  # some file systems reject it
     with open_private(tmp_path / "new", mode):
         assert mode_of(tmp_path / "new") == 0o600
 
@@ -49,6 +49,6 @@ def test_file_that_cannot_be_made_private_is_unchanged(tmp_path, monkeypatch):
     path = tmp_path / "theirs"
     path.write_text("old text")
     monkeypatch.setattr(os, "fchmod", refuse)
-    with pytest.raises(PermissionError, match="theirs"):
+    with pytest.raises(PermissionError, match=r"make the file private.*theirs"):
         write_private(path, "key names")
     assert path.read_text() == "old text"
