@@ -50,6 +50,7 @@ from miniet.wal import (
 logger = get_logger(__name__)
 
 _CONVERT = "--convert-etcd-data (convert_etcd_data=True)"
+_COPY = "serve a snapshot from a new directory (`etcdutl snapshot restore`)"
 
 
 def check_directory(config: Config, database: Path, wal: Path) -> None:
@@ -66,8 +67,8 @@ def check_directory(config: Config, database: Path, wal: Path) -> None:
             raise DataError(
                 "this is a real etcd's data",
                 path=os.fspath(database.parents[2]),
-                remedy="read it with `miniet inspect`, start from a snapshot, or pass "
-                f"{_CONVERT} to convert it, after which etcd cannot open it",
+                remedy=f"read it with `miniet inspect`, {_COPY}, or pass {_CONVERT} "
+                "to convert it, after which etcd cannot open it",
             )
     elif database.exists() and database.stat().st_size:
         if not is_lmdb_file(database):
@@ -82,8 +83,7 @@ def check_directory(config: Config, database: Path, wal: Path) -> None:
                     "the database file is missing, and the WAL may be a real etcd's",
                     path=os.fspath(database),
                     remedy="restore the file, read the rest with `miniet inspect`, "
-                    f"start from a snapshot, or pass {_CONVERT} to rebuild the file "
-                    "for miniet",
+                    f"{_COPY}, or pass {_CONVERT} to rebuild the file for miniet",
                 )
 
 
