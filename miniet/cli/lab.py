@@ -245,7 +245,7 @@ def _ask(scenario: Scenario, endpoint: str) -> None:
     effects = f" It also {scenario.DISTURBS}." if scenario.DISTURBS else ""
     click.confirm(
         f"The experiment writes to {endpoint} under the prefix {PREFIX} and deletes "
-        f"its keys at the end.{effects} Continue?",
+        f"its keys at the end.{effects} Continue (--yes skips this question)?",
         abort=True,
         err=True,
     )

@@ -104,7 +104,7 @@ def test_server_that_could_be_harmed_is_refused(directory, options, key, error, 
         assert server.inspect().revision == before
     assert result.exit_code == 2
     assert error in result.stderr
-    assert "Continue?" not in result.stderr
+    assert "Continue" not in result.stderr
 
 
 def test_member_with_a_small_quota_is_found_through_another_member(directory):
