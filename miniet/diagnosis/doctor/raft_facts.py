@@ -561,7 +561,7 @@ class RaftFacts(MemberFacts):
         if self.knows_mean_write or not self.knows_log_writes:
             return self.knows_mean_write
         writes = self._wal_writes
-        if self.is_running and not self.is_restarted:
+        if not self.is_restarted or self.load_count >= LEARNT_ENTRIES:
             return True
         if writes is None:
             return False
