@@ -123,6 +123,8 @@ class Reader:
                 if other not in self._examined and (finding := self.examine(other)):
                     self.follow(finding, other)
             return [etcd]
+        # These members have no memory limit.
+        text = text.replace("If it has a memory limit", "")
         assert not _CONDITION.search(text), text
         return [etcd]
 

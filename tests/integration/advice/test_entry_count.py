@@ -41,6 +41,10 @@ def saved(member, log, folder):
     return collect(folder / "metrics.txt", folder / "etcd.log")
 
 
+def with_host(member):
+    return collect(member.url, member.log_path, interval_s=0)
+
+
 def covers_full_log(evidence):
     full = Facts(evidence).full_log_count * TXN_BYTES
     return [limit.limit_bytes > full for limit in miniet.diagnose(evidence).limits]
@@ -62,13 +66,12 @@ def test_doctor_counts_each_txn_as_one_raft_entry_on_a_follower(release, tmp_pat
         facts = Facts(evidence)
         assert facts.startup_index > 700
         assert TXN_COUNT < facts.applied_count < TXN_COUNT + 10
-        assert covers_full_log(evidence) == [True]
+        assert covers_full_log(with_host(follower)) == [True]
 
         # From 3.5 on, a metric replaces the log.
-        without_log = [] if release == "3.4" else [True]
-        evidence = saved(follower, older, tmp_path)
-        assert Facts(evidence).startup_index is None
-        assert covers_full_log(evidence) == without_log
+        facts = Facts(saved(follower, older, tmp_path))
+        assert facts.startup_index is None
+        assert (facts.applied_count < TXN_COUNT + 10) == (release != "3.4")
 
         follower.stop()
         cluster.client().put_all([(b"small", b"")] * 7000)
@@ -76,7 +79,7 @@ def test_doctor_counts_each_txn_as_one_raft_entry_on_a_follower(release, tmp_pat
         write_txns(cluster)
         evidence = saved(follower, follower.log_path.read_text(), tmp_path)
         assert not Facts(evidence).has_all_entries
-        assert covers_full_log(evidence) == without_log
+        assert covers_full_log(with_host(follower)) == [True]
 
 
 def guarded_txn(compare_count, key_count, size_bytes, *, succeeds, lease=0):
@@ -95,7 +98,7 @@ def guarded_txn(compare_count, key_count, size_bytes, *, succeeds, lease=0):
 @pytest.mark.parametrize("release", RELEASES[1:])  # 3.4 does not log its revision
 @pytest.mark.parametrize(("compare_count", "key_count"), [(2, 20), (1, 20), (2, 1)])
 def test_advised_memory_limit_does_not_treat_failed_txns_as_writes(
-    release, compare_count, key_count, tmp_path
+    release, compare_count, key_count
 ):
     write = guarded_txn(compare_count, key_count, TXN_BYTES, succeeds=True)
     failure = guarded_txn(compare_count, 1, 10, succeeds=False)
@@ -109,7 +112,7 @@ def test_advised_memory_limit_does_not_treat_failed_txns_as_writes(
             for request in requests:
                 member.client().txn(request)
             member.client().compact(member.client().status().header.revision)
-            return saved(member, member.log_path.read_text(), tmp_path)
+            return with_host(member)
 
         early = evidence_after([write] * 20 + [failure] * 400)
         later = evidence_after([write] * 100)
@@ -143,7 +146,7 @@ def test_doctor_does_not_mistake_revisions_from_deletes_for_successful_txns(
                 client.revoke(lease)
         evidence = saved(member, member.log_path.read_text(), tmp_path)
     assert Facts(evidence).write_count_min == 20
-    assert not miniet.diagnose(evidence).limits
+    assert not Facts(evidence).knows_write_size
 
 
 def test_doctor_does_not_count_deletes_as_writes_on_an_etcd_3_4_follower():
