@@ -23,8 +23,9 @@ from miniet.common.schema import (
 )
 from miniet.common.terminal import get_logger
 from miniet.engine.apply import depends_on_release
+from miniet.engine.auth_calls import AuthRequest
 from miniet.engine.request_codec import decode
-from miniet.engine.requests import AlarmAction, AlarmRequest, AuthRequest
+from miniet.engine.requests import AlarmAction, AlarmRequest
 from miniet.engine.v2_tree import member_in_snapshot
 from miniet.engine.versions import check_cluster_version
 from miniet.errors import DataError
