@@ -294,6 +294,12 @@ class MemberFacts(Traffic):
         return has_wal and go_integer(self.setting("max-wals")) == 0
 
     @property
+    def has_no_space_alarm(self) -> bool:
+        """Whether the evidence shows a NOSPACE alarm."""
+        alarms = self.capture.health.alarms if self.capture.health else ()
+        return any(alarm.kind == "NOSPACE" for alarm in alarms)
+
+    @property
     def lockable_bytes(self) -> int:
         """The bytes of the database that --memory-mlock locks at startup."""
         names = ("memory-mlock", "experimental-memory-mlock")

@@ -125,8 +125,8 @@ class Period:
     @cached_property
     def is_database_full(self) -> bool:
         """Whether etcd currently rejects writes because of its quota."""
-        health, facts = self.present.capture.health, self.present.facts
-        if health and any(alarm.kind == "NOSPACE" for alarm in health.alarms):
+        facts = self.present.facts
+        if facts.has_no_space_alarm:
             return True
         quota = facts.total("etcd_server_quota_backend_bytes")
         return 0 < _FULL_SHARE * quota <= facts.counts.backend_size_bytes

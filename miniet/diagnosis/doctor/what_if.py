@@ -292,9 +292,8 @@ class _Projection:
         quota = go_integer(facts.setting("quota-backend-bytes")) or QUOTA_BYTES
         stored = self.counts.backend_size_bytes
         growth = (scenario.writes_per_s or 0) * pair_bytes(self.put_bytes)
-        alarms = facts.capture.health.alarms if facts.capture.health else ()
         is_full = 0 < quota <= facts.counts.backend_size_bytes
-        is_full |= any(alarm.kind == "NOSPACE" for alarm in alarms)
+        is_full |= facts.has_no_space_alarm
         if is_full:
             yield "A backend has already reached its quota; resolve that finding first."
         if stored > quota > 0:

@@ -61,9 +61,7 @@ def history(case: Case) -> Finding | None:
     try:
         retention = Space.of(case).regular_compaction()
     except NotKnownError:  # the quota
-        alarms = case.capture.health.alarms if case.capture.health else ()
-        has_filled = any(alarm.kind == "NOSPACE" for alarm in alarms)
-        retention = regular_compaction(case, has_filled=has_filled)
+        retention = regular_compaction(case, has_filled=facts.has_no_space_alarm)
     steps, reason = _drop_history(case, retention), retention.reason
     index = round(facts.cost_factor * _REVISION_BYTES * old)
     # Without regular compaction, history keeps growing, so report it even before it
@@ -162,8 +160,7 @@ def open_backup(case: Case) -> Finding | None:
 
 def quota(case: Case) -> Finding | None:
     """Find a database near its quota, at which etcd rejects all writes."""
-    health = case.capture.health
-    if health is not None and any(alarm.kind == "NOSPACE" for alarm in health.alarms):
+    if case.facts.has_no_space_alarm:
         return None  # reported as `no-space`
     space = Space.of(case)
     if space.fullest.share < QUOTA_SHARE:
