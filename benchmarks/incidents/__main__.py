@@ -151,7 +151,8 @@ def _diagnose(folder: Path, view: str, truth: Truth, final: Reading) -> Outcome:
         note.startswith(("A defragmentation adds", "The defragmentation may"))
         for note in diagnosis.notes
     ):
-        claims.append(Claim("defragmentation", "likely"))
+        rank = 0 if diagnosis.main_note else len(claims)
+        claims.insert(rank, Claim("defragmentation", "likely"))
     wrong_sizes = [
         f"{each.part} measured as {each.size_bytes // MIB} MiB"
         for each in diagnosis.ledger.entries

@@ -148,6 +148,8 @@ class Diagnosis:
     same_traffic_limit: MemoryLimit | None = None
     """The worst-case memory limit if the present mix of writes and health probes
     continues."""
+    main_note: str = ""
+    """The note on a harmless cause, if it explains more memory than any finding."""
 
     def __repr__(self) -> str:
         subject = f"<Diagnosis of {self.product or 'etcd'}"
@@ -207,14 +209,15 @@ def diagnose(
     findings, not_judged = _run_rules(case)
     findings = list(_without_repeats(sorted(over_time(period, findings), key=_rank)))
     harmless = [each for each in findings if is_harmless_defragmentation(period, each)]
+    normal = [f"{each.title}, which is normal." for each in harmless]
+    main_note = normal[0] if harmless and harmless[0] is findings[0] else ""
     findings = health.unless_corrupt([f for f in findings if f not in harmless])
     advice = advise(period, findings, listing_clients)
     findings = sorted(advice.findings, key=_rank)
     key_notes = list(_key_notes(case, findings))
     background = _background(evidence, findings, key_notes)
     notes = [*_context(case, findings), *background, *key_notes]
-    notes = [*dict.fromkeys(notes), *period.notes(), *evidence.notes]
-    notes += (f"{each.title}." for each in harmless)
+    notes = [*dict.fromkeys(notes), *period.notes(), *evidence.notes, *normal]
     has_log_finding = any(finding.kind == "raft-log" for finding in findings)
     forecast = "" if has_log_finding else filling_note(case)
     growth = "" if health.is_corrupt(findings) else growth_note(case, findings)
@@ -239,6 +242,7 @@ def diagnose(
         notes=notes,
         key_notes=key_notes,
         background=background,
+        main_note=main_note,
         product=case.capture.product,
         source=case.capture.source,
         time_s=case.capture.time_s,

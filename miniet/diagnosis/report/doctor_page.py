@@ -115,7 +115,7 @@ def doctor_page(
             others.append(Paragraph(title))
     if others:
         blocks += [Heading("Other findings (use --verbose for details)"), *others]
-    notes = list(diagnosis.notes)
+    notes = [each for each in diagnosis.notes if each != diagnosis.main_note]
     subjects = [s for s in dict(diagnosis.not_judged) if findings or s == _PAGE_CACHE]
     notes += filter(None, [_not_checked(subjects)])
     if is_brief:
@@ -129,12 +129,13 @@ def doctor_page(
 
 
 def headline(capture: Capture, diagnosis: Diagnosis) -> str:
-    """Return the report's headline, which states the first finding.
+    """Return the report's headline, which states the main cause.
 
     Without findings, it names the largest use of memory and the checks that lacked
     data.
     """
     sentences, ledger = [verdict(capture, diagnosis.findings)], diagnosis.ledger
+    sentences.insert(0 if diagnosis.findings else 1, diagnosis.main_note)
     if not diagnosis.findings:
         whole = "RSS" if ledger.resident_bytes else "the live heap"
         sentences += (

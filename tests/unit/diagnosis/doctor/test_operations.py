@@ -21,6 +21,7 @@ from tests.unit.diagnosis.doctor.members import (
     configured,
     first,
     logged,
+    page,
     profiled,
     read,
     scraped,
@@ -387,6 +388,19 @@ def test_doctor_uses_peer_metrics_to_explain_why_the_leader_sends_a_snapshot(
         'etcd_network_disconnected_peers_total{Remote="1"}': disconnects,
     }
     assert causes(leader(series=series)) == [(kind, "likely")]
+
+
+@pytest.mark.parametrize("has_finding", [False, True])
+def test_harmless_defragmentation_leads_the_report_if_it_is_the_main_cause(has_finding):
+    size_mib = 190 if has_finding else 400
+    in_use = {"etcd_mvcc_db_total_size_in_use_in_bytes": size_mib * MIB}
+    evidence = scraped(
+        **RESTARTED, db=400, keys=2000, released=900, defrags=1, series=in_use
+    )
+    assert bool(miniet.diagnose(evidence).findings) == has_finding
+    report = page(evidence)
+    assert report.count("A defragmentation adds about") == 1
+    assert f"= {'No findings. ' * (not has_finding)}A defragmentation adds" in report
 
 
 def test_past_defragmentation_is_a_finding_only_if_it_came_close_to_the_limit():
