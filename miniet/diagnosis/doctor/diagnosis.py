@@ -208,11 +208,8 @@ def diagnose(
     case = period.present
     findings, not_judged = _run_rules(case)
     findings = list(_without_repeats(sorted(over_time(period, findings), key=_rank)))
-    harmless = [each for each in findings if is_harmless_defragmentation(period, each)]
-    normal = [f"{each.title}, which is normal." for each in harmless]
-    main_note = normal[0] if harmless and harmless[0] is findings[0] else ""
-    findings = health.unless_corrupt([f for f in findings if f not in harmless])
-    advice = advise(period, findings, listing_clients)
+    findings, normal, main_note = _set_aside_harmless(period, findings)
+    advice = advise(period, health.unless_corrupt(findings), listing_clients)
     findings = sorted(advice.findings, key=_rank)
     key_notes = list(_key_notes(case, findings))
     background = _background(evidence, findings, key_notes)
@@ -271,6 +268,16 @@ def _run_rules(case: Case) -> tuple[list[Finding], list[tuple[str, str]]]:
             bases = {case.capture.estimated[name] for name in case.asked}
             findings.append(replace(finding, estimated=sorted(bases)))
     return findings, list(dict.fromkeys(not_judged))
+
+
+def _set_aside_harmless(
+    period: Period, ranked: list[Finding]
+) -> tuple[list[Finding], list[str], str]:
+    """Return the problems, a note for each harmless finding, and the main note."""
+    harmless = [each for each in ranked if is_harmless_defragmentation(period, each)]
+    notes = [f"{each.title}, which is normal." for each in harmless]
+    main_note = notes[0] if harmless and harmless[0] is ranked[0] else ""
+    return [each for each in ranked if each not in harmless], notes, main_note
 
 
 def _may_be_defragmentation(case: Case, finding: Finding) -> bool:
