@@ -21,7 +21,7 @@ from miniet.embedded.cluster.layout import (
     save_layout,
 )
 from miniet.embedded.cluster.member import MINIET as MINIET
-from miniet.embedded.cluster.member import Member, is_miniet, names_miniet
+from miniet.embedded.cluster.member import Member, is_miniet
 from miniet.embedded.cluster.ports import free_ports, release_ports
 from miniet.embedded.cluster.status import UNKNOWN
 from miniet.embedded.gate import UNNAMED
@@ -180,9 +180,8 @@ class Cluster:
             self._prepare()
             self._start_members()
             if self.data_dir is not None and not self._owns_data:
-                # A miniet that has started holds no real etcd's data.
-                is_foreign = not names_miniet(self._command)
-                save_layout(Path(self.data_dir), self._addresses, is_foreign=is_foreign)
+                # Write into the user's directory only after the members accepted it.
+                save_layout(Path(self.data_dir), self._addresses, is_foreign=True)
             self._add_users()
             self._is_started = True
         except BaseException:  # KeyboardInterrupt, too, must end the processes
@@ -458,16 +457,20 @@ class Cluster:
                 for name, value in settings.items()
             ),
         ]
+        environment = self._environment
+        given = " ".join(map(str, [*self._command, *self.flags]))
         if self.data_dir is None:
             flags.append("--unsafe-no-fsync")
-        elif self._owns_data and names_miniet(self._command):
-            flags.append("--convert-etcd-data")  # an earlier cluster may have run etcd
+        elif self._owns_data and "-convert-etcd-data" not in given:
+            # An earlier cluster may have run etcd here. Use a variable, because etcd
+            # ignores an unknown variable but rejects an unknown flag.
+            environment = {"ETCD_CONVERT_ETCD_DATA": "true", **environment}
         return Member(
             address.name,
             [*self._command, *flags, *self.flags],
             client,
             directory,
-            self._environment,
+            environment,
             process_group,
             lambda member: member in self._majority(),
             clients=clients,

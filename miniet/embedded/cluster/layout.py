@@ -12,7 +12,10 @@ from miniet.server.settings.keywords import as_flags
 
 _PORTS_FILE = "cluster.json"
 _FOREIGN_FILE = "foreign-data"
-"""Exists while the members hold a real etcd's data that no `Cluster` created."""
+"""An empty file that marks a directory whose member data no `Cluster` created.
+
+A `Cluster` converts etcd's data in such a directory only with `convert_etcd_data=True`.
+"""
 MEMBER_FLAGS = {
     "name",
     "data-dir",
@@ -61,11 +64,12 @@ def read_addresses(
 def save_layout(
     directory: Path, addresses: Sequence[Address], *, is_foreign: bool
 ) -> None:
-    """Save the names and ports, and the result of a later `has_foreign_data`."""
+    """Save the members' names and ports, unless they are already saved.
+
+    With `is_foreign`, also record that no `Cluster` created the members' data.
+    """
     if is_foreign:
         (directory / _FOREIGN_FILE).touch()
-    else:
-        (directory / _FOREIGN_FILE).unlink(missing_ok=True)
     if not (file := directory / _PORTS_FILE).exists():
         file.write_text(json.dumps([asdict(each) for each in addresses], indent=1))
 

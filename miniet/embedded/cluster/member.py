@@ -54,12 +54,6 @@ def is_miniet(command: Sequence[str]) -> bool:
     return tuple(command[: len(MINIET)]) == MINIET
 
 
-def names_miniet(command: Sequence[str]) -> bool:
-    """Return whether a command runs miniet, as `MINIET` or from any installation."""
-    names = (Path(word).name for word in command if not word.startswith("-"))
-    return is_miniet(command) or "miniet" in names
-
-
 class Member(Controls):
     """One member of a `Cluster`. It keeps its ports and data across restarts.
 

@@ -147,12 +147,26 @@ def test_interrupted_conversion_finishes_unless_an_etcd_has_run_since(etcd, tmp_
     assert_refused(etcd.data_dir, etcd.data_dir)
 
 
-@pytest.mark.parametrize("options", [{}, {"command": [MINIET_SCRIPT, "serve"]}])
+@pytest.mark.parametrize(
+    "options",
+    [
+        {},
+        {"convert_etcd_data": True},
+        {"command": [MINIET_SCRIPT, "serve"]},
+        {"command": ["sh", "-c", f'exec {MINIET_SCRIPT} serve "$@"', "wrapper"]},
+    ],
+)
 def test_cluster_converts_the_data_that_a_cluster_created(tmp_path, options):
     with miniet.Cluster(2, tmp_path, command=program("etcd", "3.6")) as cluster:
         cluster.load({"k": "v"})
     with miniet.Cluster(2, tmp_path, **options) as cluster:
         assert cluster.dump() == {"k": "v"}
+
+
+def test_cluster_starts_an_etcd_whose_arguments_mention_miniet(tmp_path):
+    command = [program("etcd", "3.6"), "--initial-cluster-token", "miniet"]
+    with miniet.Cluster(1, tmp_path, command=command) as cluster:
+        assert cluster.dump() == {}
 
 
 def test_cluster_converts_other_data_only_on_request(etcd, tmp_path):
