@@ -40,12 +40,11 @@ def copy_private(source: os.PathLike[str], target: os.PathLike[str]) -> None:
 
 
 def _open(path: str, flags: int) -> int:
-    is_new = not os.path.exists(path)
     # Truncate last, so that a file that cannot be made private keeps its contents.
     fd = os.open(path, flags & ~os.O_TRUNC, _MODE)
     try:
-        if stat.S_ISREG(os.fstat(fd).st_mode):
-            if IS_UNIX and not is_new:
+        if stat.S_ISREG(mode := os.fstat(fd).st_mode):
+            if IS_UNIX and stat.S_IMODE(mode) != _MODE:
                 os.fchmod(fd, _MODE)
             if flags & os.O_TRUNC:
                 os.ftruncate(fd, 0)
