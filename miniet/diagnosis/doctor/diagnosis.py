@@ -149,7 +149,8 @@ class Diagnosis:
     """The worst-case memory limit if the present mix of writes and health probes
     continues."""
     main_note: str = ""
-    """The note on a harmless cause, if it explains more memory than any finding."""
+    """The note about a harmless defragmentation, if that would have been the first
+    finding; otherwise empty. The report prints it in the headline."""
 
     def __repr__(self) -> str:
         subject = f"<Diagnosis of {self.product or 'etcd'}"
@@ -273,7 +274,11 @@ def _run_rules(case: Case) -> tuple[list[Finding], list[tuple[str, str]]]:
 def _set_aside_harmless(
     period: Period, ranked: list[Finding]
 ) -> tuple[list[Finding], list[str], str]:
-    """Return the problems, a note for each harmless finding, and the main note."""
+    """Replace each finding about a harmless defragmentation with a note.
+
+    Returns:
+        The other findings, the notes, and the value of `Diagnosis.main_note`.
+    """
     harmless = [each for each in ranked if is_harmless_defragmentation(period, each)]
     notes = [f"{each.title}, which is normal." for each in harmless]
     main_note = notes[0] if harmless and harmless[0] is ranked[0] else ""

@@ -295,7 +295,7 @@ class MemberFacts(Traffic):
 
     @property
     def has_no_space_alarm(self) -> bool:
-        """Whether the evidence shows a NOSPACE alarm."""
+        """Whether etcd reported a NOSPACE alarm; False if its alarms were not read."""
         alarms = self.capture.health.alarms if self.capture.health else ()
         return any(alarm.kind == "NOSPACE" for alarm in alarms)
 

@@ -129,9 +129,10 @@ def doctor_page(
 
 
 def headline(capture: Capture, diagnosis: Diagnosis) -> str:
-    """Return the report's headline, which states the main cause.
+    """Return the report's headline, which states the first finding.
 
-    Without findings, it names the largest use of memory and the checks that lacked
+    A harmless defragmentation that outranks all findings is stated too. Without
+    findings, the headline names the largest use of memory and the checks that lacked
     data.
     """
     sentences, ledger = [verdict(capture, diagnosis.findings)], diagnosis.ledger
