@@ -6,6 +6,7 @@ few servers use it, and the import takes 17 MB of memory.
 
 import os
 from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
@@ -80,21 +81,23 @@ class JwtTokens:
         if not private and (not public or self._method.startswith("HS")):
             raise ConfigError("auth: missing key data")
         if self._method.startswith("HS"):
-            return private, private
+            secret = self._jwt.Key.from_secret(private, self._method)
+            return secret, secret
         try:
-            prepare = self._jwt.get_algorithm_by_name(self._method).prepare_key
+            self._jwt.get_algorithm_by_name(self._method)
         except NotImplementedError as error:
             raise _missing(f"cryptography for sign-method={self._method}") from error
+        load = partial(self._jwt.Key.load, algorithm=self._method)
         try:
-            sign_key = prepare(private) if private else None
-            own_public = sign_key.public_key() if sign_key is not None else None
-            verify_key = prepare(_public_key(public)) if public else own_public
+            sign_key = load(private) if private else None
+            own_public = sign_key.prepared.public_key() if sign_key else None
+            verify_key = load(_public_key(public) if public else own_public)
         except (self._jwt.PyJWTError, AttributeError, TypeError, ValueError) as error:
             raise ConfigError(
                 f"auth: the keys are invalid for sign-method={self._method}; "
                 "pass unencrypted PEM keys of that method's type"
             ) from error
-        if own_public is not None and verify_key != own_public:
+        if own_public is not None and verify_key.prepared != own_public:
             raise ConfigError("auth: public and private keys don't match")
         return sign_key, verify_key
 
@@ -146,7 +149,7 @@ def _import_jwt() -> ModuleType:
         import jwt
     except ImportError as error:
         raise _missing("PyJWT") from error
-    if not hasattr(jwt, "get_algorithm_by_name"):  # too old, or another `jwt` package
+    if not hasattr(jwt, "Key"):  # too old, or another `jwt` package
         raise _missing("a recent PyJWT")
     return jwt
 

@@ -102,14 +102,16 @@ def test_token_with_invalid_claims_is_rejected(
     keys: Path, claims: dict[str, Any]
 ) -> None:
     signed = tokens(keys, "jwt,sign-method=HS256,priv-key=KEYS/hmac")
-    assert signed.identity(jwt.encode(claims, HMAC_KEY, "HS256"), 7) is None
+    token = jwt.encode(claims, jwt.Key.load(HMAC_KEY, "HS256"))
+    assert signed.identity(token, 7) is None
 
 
 def test_token_signed_with_another_algorithm_is_rejected(keys: Path) -> None:
     signed = tokens(keys, "jwt,sign-method=HS256,priv-key=KEYS/hmac")
     claims = {"username": "root", "revision": 7}
-    assert signed.identity(jwt.encode(claims, HMAC_KEY, "HS384"), 7) is None
-    assert signed.identity(jwt.encode(claims, "", "none"), 7) is None
+    token = jwt.encode(claims, jwt.Key.load(HMAC_KEY, "HS384"))
+    assert signed.identity(token, 7) is None
+    assert signed.identity(jwt.encode(claims, None, "none"), 7) is None
 
 
 @pytest.mark.parametrize(
