@@ -1,4 +1,4 @@
-# Everything runs in .venv, created on first use with any Python >= 3.11.
+# Everything runs in .venv, created on first use with Python 3.15 or later.
 #
 #   make demo       why etcd uses 2 GB for one key
 #   make test       lint, type checks and the tests that need nothing but Python
@@ -12,8 +12,8 @@
 #
 # tests/checks.mk lists the longer checks, and tests/compiled.mk those of the compiled build.
 
-PYTHON ?= $(shell for python in python3 python3.15 python3.14 python3.13 python3.12 python3.11; do \
-	"$$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null \
+PYTHON ?= $(shell for python in python3 python3.15; do \
+	"$$python" -c 'import sys; sys.exit(sys.version_info < (3, 15))' 2>/dev/null \
 	&& echo "$$python" && break; done)
 
 # Container images often set this. Each of the processes that tests and the demo start
@@ -81,14 +81,10 @@ docs: $(INSTALLED)
 protos: $(INSTALLED)
 	$(BIN)/python protos/generate.py
 
-# A current pip installs twice as fast as the one that comes with Python 3.11. That one
-# is the fallback, for a Python whose own pip is missing or too old for --python.
 $(BIN)/pip:
-	@test -n "$(PYTHON)" || { echo "miniet needs Python 3.11 or later" >&2; exit 1; }
+	@test -n "$(PYTHON)" || { echo "miniet needs Python 3.15 or later" >&2; exit 1; }
 	@echo "creating .venv"
-	@"$(PYTHON)" -m venv --without-pip .venv
-	@$(PIP_ENVIRONMENT) "$(PYTHON)" -m pip --python $(BIN)/python install --retries 0 \
-		'pip<27' 2>/dev/null || "$(PYTHON)" -m venv .venv
+	@"$(PYTHON)" -m venv .venv
 
 $(RUNNABLE): pyproject.toml | $(BIN)/pip
 	@echo "installing miniet into .venv"

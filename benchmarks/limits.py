@@ -59,7 +59,7 @@ class Group:
         self._limit = "memory.limit_in_bytes" if is_old else "memory.max"
         self._events = "memory.oom_control" if is_old else "memory.events"
 
-    def __enter__(self) -> "Group":
+    def __enter__(self) -> Group:
         self.path.mkdir()
         return self
 
@@ -136,7 +136,7 @@ class Subject:
                 stage = "second start"
                 self._cluster.restart()
                 stage = ""
-        except (StartError, ClientError):
+        except StartError, ClientError:
             pass
         self._group.limit(None)
         is_killed = self._group.kill_count > kill_count

@@ -82,7 +82,7 @@ class Errors:
     worst: float
 
     @classmethod
-    def of(cls, values: Iterable[float]) -> "Errors":
+    def of(cls, values: Iterable[float]) -> Errors:
         """Summarize the errors. All fields are 0 if `values` is empty."""
         errors = sorted(map(abs, values))
         if not errors:

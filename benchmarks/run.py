@@ -252,7 +252,7 @@ def _git(*words: str) -> str:
             text=True,
             cwd=Path(__file__).parent,
         )
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return "unknown"
     return finished.stdout.strip()
 

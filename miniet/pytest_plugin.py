@@ -238,7 +238,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
-) -> Generator[None, Any, None]:
+) -> Generator[None, Any]:
     """Adjust a test's report: skip an unsupported test, or add logs to a failure.
 
     A test is unsupported if it uses a miniet-only feature while the fixtures run a real
@@ -377,7 +377,7 @@ def pytest_runtest_teardown(item: pytest.Item) -> None:
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any]:
     """Enforce the `etcd_memory` marker's budget on each of the test's servers.
 
     Measuring starts after fixture setup, so writes by fixtures do not count.

@@ -56,7 +56,7 @@ bench-large: $(COMPILED)
 
 # Checks the prerequisites of the compiled build.
 compiler:
-	@test -n "$(PYTHON)" || { echo "miniet needs Python 3.11 or later" >&2; exit 1; }
+	@test -n "$(PYTHON)" || { echo "miniet needs Python 3.15 or later" >&2; exit 1; }
 	@command -v cc >/dev/null || { echo "no C compiler (cc) found" >&2; exit 1; }
 	@"$(PYTHON)" -c 'import pathlib, sys, sysconfig; \
 		header = pathlib.Path(sysconfig.get_path("include"), "Python.h"); \

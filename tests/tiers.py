@@ -58,9 +58,6 @@ EXTENDED_SUITES = (
     "tests/unit/trace/test_key_table.py::test_key_table_values_match_the_true_values_for_random_workloads",
     "tests/unit/trace/test_key_table.py::test_key_that_becomes_hot_late_",
     "tests/unit/diagnosis/view/test_membership.py",
-)
-"""Their tests have the marker `extended`."""
-NEWEST_PYTHON_SUITES = (
     f"{BOUNDARIES}[leases]",
     f"{BOUNDARIES}[new_keys]",
     "tests/conformance/client/test_evidence.py",
@@ -69,7 +66,7 @@ NEWEST_PYTHON_SUITES = (
     "tests/unit/server/gateway/test_json.py::test_conversion_in_steps_gives_",
     "tests/unit/trace/test_key_shapes.py::test_key_count_tracking_uses_bounded_memory",
 )
-"""Also `extended`. They depend on Python's version, so they are marked `newest`."""
+"""Their tests have the marker `extended`."""
 QUICK_TESTS = (
     f"{LAWS}::test_compaction_",
     f"{LAWS}::test_raft_log_stays_within_its_settings",
@@ -79,15 +76,13 @@ QUICK_TESTS = (
     "tests/integration/memory/test_outputs.py::test_trace_output_matches_the_golden_file[article]",
     "tests/unit/testing/test_check_cache.py::test_empty_history_",
 )
-"""The exceptions to both lists."""
+"""The exceptions to that list."""
 
 
 def markers_of(node_id):
     markers = ["traced"] if node_id.startswith(LAWS) else []
     if node_id.startswith(QUICK_TESTS):
         return markers
-    if node_id.startswith(NEWEST_PYTHON_SUITES):
-        return [*markers, "extended", "newest"]
     return [*markers, "extended"] if node_id.startswith(EXTENDED_SUITES) else markers
 
 

@@ -254,7 +254,7 @@ class Rate:
     at_most: int = 100
 
     @classmethod
-    def of(cls, results: Iterable[bool], **target: int) -> "Rate":
+    def of(cls, results: Iterable[bool], **target: int) -> Rate:
         """Count the true results."""
         counts = Counter(results)
         return cls(counts[True], counts.total(), **target)

@@ -46,7 +46,7 @@ class User:
         )
 
     @classmethod
-    def decode(cls, data: bytes | memoryview) -> "User":
+    def decode(cls, data: bytes | memoryview) -> User:
         """Decode an `authpb.User`.
 
         Raises:
@@ -80,7 +80,7 @@ class Role:
         )
 
     @classmethod
-    def decode(cls, data: bytes | memoryview) -> "Role":
+    def decode(cls, data: bytes | memoryview) -> Role:
         """Decode an `authpb.Role`.
 
         Raises:

@@ -3,7 +3,7 @@
 from bisect import bisect_left
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Final, TypeVar
+from typing import Final
 
 from miniet.auth.errors import (
     AuthenticationFailedError,
@@ -39,8 +39,6 @@ from miniet.errors import DataError
 
 ROOT: Final = "root"
 """Name of the user that auth requires, and of the role that has every permission."""
-
-Record = TypeVar("Record")
 
 
 class AuthStore:
@@ -362,7 +360,7 @@ class AuthStore:
             raise RoleNotFoundError
         return role
 
-    def _find(
+    def _find[Record](
         self, bucket: bytes, name: str, decode: Callable[[memoryview], Record]
     ) -> Record | None:
         key = name_key(name.encode())

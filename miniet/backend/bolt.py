@@ -91,7 +91,7 @@ class BoltSnapshot:
         while pages.waiting_bytes:
             yield pages.take_blob()
 
-    def _write_trees(self, pages: "_Pages") -> Iterator[bytes]:
+    def _write_trees(self, pages: _Pages) -> Iterator[bytes]:
         roots = _Tree(pages, BUCKET_VALUE)
         for bucket in BUCKETS:
             tree = _Tree(pages, PLAIN_VALUE)

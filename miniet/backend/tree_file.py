@@ -193,7 +193,7 @@ class TreeFile:
                 node = self._format.read_node(self._fd, number, self.state)
             except CutOffError:
                 break
-            except (ValueError, OSError, OverflowError):
+            except ValueError, OSError, OverflowError:
                 continue
             if node.pairs and is_wanted(node.pairs[-1][0]):
                 found.append(node.pairs[-1][0] + number.to_bytes(8, "big"))

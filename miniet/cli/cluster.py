@@ -111,7 +111,7 @@ def _follow(cluster: Cluster) -> None:
             _tell([str(error)])
 
 
-def _read_lines(lines: "queue.SimpleQueue[str]") -> None:
+def _read_lines(lines: queue.SimpleQueue[str]) -> None:
     for line in sys.stdin:
         lines.put(line)
 

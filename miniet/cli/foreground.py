@@ -44,7 +44,7 @@ def run(
 
 
 def _supervise(
-    program: "_Program", may_go_on: Callable[[], bool], received: list[int]
+    program: _Program, may_go_on: Callable[[], bool], received: list[int]
 ) -> None:
     """Handle signals until the program exits or the caller must kill it."""
 

@@ -295,7 +295,7 @@ def command(
 
 
 def _limit_report(
-    subject: "_Load | _Captured", limits: "_Limits", listing_clients: int
+    subject: _Load | _Captured, limits: _Limits, listing_clients: int
 ) -> tuple[Document, dict[str, Any]]:
     limit, observed = limits
     title = f"Memory limit for {subject.title}"
@@ -317,7 +317,7 @@ def _limit_report(
 
 
 def _show(
-    subject: "_Load | _Captured",
+    subject: _Load | _Captured,
     page: Document,
     document: dict[str, Any],
     *,
@@ -334,7 +334,7 @@ def _show(
     )
 
 
-def _notes(subject: "_Load | _Captured") -> Iterator[str]:
+def _notes(subject: _Load | _Captured) -> Iterator[str]:
     given = subject.flags
     if isinstance(subject, _Captured):
         given = subject.variables

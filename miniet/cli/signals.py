@@ -38,7 +38,7 @@ def exit_on_signals() -> Iterator[None]:
             signal.signal(other, signal.SIG_IGN)
         raise SystemExit(128 + number)
 
-    def resend(lost: "sys.UnraisableHookArgs") -> None:
+    def resend(lost: sys.UnraisableHookArgs) -> None:
         # Send the signal again if Python discarded the SystemExit that `leave` raised.
         # That happens if the signal arrives during a finalizer, and every import runs a
         # finalizer.

@@ -160,7 +160,7 @@ def _trace(
                 raise SystemExit(status)
             if etcd.statistics().store.compaction_count:
                 _report("waiting for the compaction; Ctrl-C ends the trace now")
-    except (KeyboardInterrupt, SystemExit):
+    except KeyboardInterrupt, SystemExit:
         if status is None or trace is None or trace.after is None:
             raise
     assert trace is not None

@@ -100,7 +100,7 @@ def _check_release(config: Config, database: Path) -> None:
         with closing(open_tree_file(database)) as file:
             version = dict(file.pairs(CLUSTER_BUCKET))[CLUSTER_VERSION_KEY]
         stored = release_of(version.decode())
-    except (FileNotFoundError, BackendDamagedError, KeyError, ValueError):
+    except FileNotFoundError, BackendDamagedError, KeyError, ValueError:
         return
     if stored.minor > config.release.minor:
         raise ConfigError(
@@ -119,7 +119,7 @@ def _miniet_members(database: Path) -> set[int] | None:
     try:
         with closing(open_tree_file(database)) as file:
             return {int(key, 16) for key, _ in file.pairs(MEMBERS_BUCKET)}
-    except (FileNotFoundError, BackendDamagedError):
+    except FileNotFoundError, BackendDamagedError:
         return None
 
 

@@ -5,7 +5,7 @@ Each one builds etcd's request, passes it to `call`, and unpacks the response.
 
 from abc import abstractmethod
 from collections.abc import Iterable, Mapping
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from google.protobuf.message import Message
 
@@ -16,7 +16,6 @@ from miniet.pb import kv_pb2, rpc_pb2
 LONG_TIMEOUT_S = 600.0
 """Timeout of compaction and defragmentation, which take longer on a large database."""
 
-Response = TypeVar("Response", bound=Message)
 Values = Mapping[Any, str | bytes | None]
 
 REQUEST_NAMES = {
@@ -34,7 +33,7 @@ class Calls:
     """
 
     @abstractmethod
-    def call(
+    def call[Response: Message](
         self,
         method: str,
         request: Message,

@@ -40,7 +40,7 @@ class Credentials:
             text = f"https://{text.strip()}"
         return Endpoint.parse(text)
 
-    def for_advertised(self, url: str, given: Endpoint) -> "Credentials":
+    def for_advertised(self, url: str, given: Endpoint) -> Credentials:
         """Return the credentials for a URL that the server at `given` advertised.
 
         The user and password are dropped if `url` is less secure than `given`.

@@ -13,7 +13,7 @@ import grpc
 from google.protobuf.message import Message
 
 from miniet.client.calls import LONG_TIMEOUT_S as LONG_TIMEOUT_S
-from miniet.client.calls import Calls, Response, check_request, interval
+from miniet.client.calls import Calls, check_request, interval
 from miniet.client.channel import Closer, open_channel, why_unreachable
 from miniet.client.credentials import NO_CREDENTIALS, Credentials
 from miniet.client.errors import ClientError, error_of
@@ -283,7 +283,7 @@ class EtcdClient(Calls):
             self._closer,
         )
 
-    def call(
+    def call[Response: Message](
         self,
         method: str,
         request: Message,
@@ -335,7 +335,7 @@ class EtcdClient(Calls):
         except grpc.RpcError as error:
             raise self._error("Maintenance/Snapshot", error) from error
 
-    def _pipeline(
+    def _pipeline[Response: Message](
         self,
         method: str,
         requests: Iterable[Message],
@@ -393,7 +393,9 @@ class EtcdClient(Calls):
             response_deserializer=response_type.FromString,
         )
 
-    def _answer(self, method: str, take: Callable[[], Response]) -> Response:
+    def _answer[Response: Message](
+        self, method: str, take: Callable[[], Response]
+    ) -> Response:
         try:
             with self._closer:
                 return take()

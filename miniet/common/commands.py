@@ -42,7 +42,7 @@ class ShellCommand:
 
     stages: tuple[tuple[Argument, ...], ...]
 
-    def __or__(self, other: "ShellCommand") -> "ShellCommand":
+    def __or__(self, other: ShellCommand) -> ShellCommand:
         return ShellCommand(self.stages + other.stages)
 
     def __str__(self) -> str:

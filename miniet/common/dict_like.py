@@ -2,13 +2,9 @@
 
 from abc import abstractmethod
 from collections.abc import Iterator
-from typing import Generic, TypeVar
-
-Key = TypeVar("Key")
-Value = TypeVar("Value")
 
 
-class DictLike(Generic[Key, Value]):
+class DictLike[Key, Value]:
     """A base class that derives iteration, `values` and `items` from `keys` and `[]`.
 
     Unlike `Mapping`, it does not define `get`, `==` or hashing.

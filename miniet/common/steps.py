@@ -18,11 +18,9 @@ of the index, across a yield. Freeing a large list takes time, too: consume it w
 from collections.abc import Callable, Generator, Iterator
 from heapq import merge
 from itertools import islice
-from typing import Any, Final, Generic, TypeAlias, TypeVar
+from typing import Any, Final
 
-T = TypeVar("T")
-
-Steps: TypeAlias = Generator[int, None, T]
+type Steps[T] = Generator[int, None, T]
 
 # The number of items (keys, records, events) per step; each takes 1 to 10 microseconds.
 # Not Final: tests lower the value to force interleaving, and compiled code inlines
@@ -78,7 +76,7 @@ def cost(count: int, size_bytes: int) -> int:
     return max(count, size_bytes // _ITEM_BYTES)
 
 
-class Work(Generic[T]):
+class Work[T]:
     """Runs a `Steps` generator one step at a time.
 
     result: the generator's return value; set once `step` has returned True.
@@ -107,7 +105,7 @@ class Work(Generic[T]):
         self._steps.close()
 
 
-def finish(steps: Steps[T]) -> T:
+def finish[T](steps: Steps[T]) -> T:
     """Run all steps without interruption and return the result."""
     work = Work(steps)
     while not work.step():
@@ -115,7 +113,7 @@ def finish(steps: Steps[T]) -> T:
     return work.result
 
 
-def drain(items: list[T]) -> Iterator[list[T]]:
+def drain[T](items: list[T]) -> Iterator[list[T]]:
     """Empty a list, yielding its items in order in batches of `step_items()`."""
     items.reverse()  # removing from the front would move all other items
     while items:
@@ -125,7 +123,7 @@ def drain(items: list[T]) -> Iterator[list[T]]:
         yield batch
 
 
-class Sorter(Generic[T]):
+class Sorter[T]:
     """A stable merge sort in steps: `add` batches, then run `merge_steps`.
 
     Args:
@@ -171,7 +169,7 @@ class Sorter(Generic[T]):
         return result
 
 
-def sort_steps(items: list[T]) -> Steps[list[T]]:
+def sort_steps[T](items: list[T]) -> Steps[list[T]]:
     """Return the items in ascending order; this empties `items`."""
     sorter: Sorter[T] = Sorter()
     for batch in drain(items):

@@ -220,7 +220,7 @@ def can_map(size_bytes: int) -> bool:
     """Return whether this process has enough free address space for a memory map."""
     try:
         mmap.mmap(-1, size_bytes, flags=mmap.MAP_PRIVATE, prot=0).close()
-    except (OSError, OverflowError):
+    except OSError, OverflowError:
         return False
     return True
 
@@ -284,7 +284,7 @@ def green_library() -> str | None:
     return None
 
 
-_unforked: "WeakSet[socket.socket]" = WeakSet()
+_unforked: WeakSet[socket.socket] = WeakSet()
 
 
 def keep_from_forks(own: socket.socket) -> socket.socket:

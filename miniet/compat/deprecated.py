@@ -18,9 +18,7 @@ from functools import wraps
 from importlib import import_module
 from operator import attrgetter
 from pkgutil import resolve_name
-from typing import Any, NoReturn, TypeVar
-
-_Callable = TypeVar("_Callable", bound=Callable[..., Any])
+from typing import Any, NoReturn
 
 ALIASES: dict[str, str] = {
     "miniet.deprecated": "miniet.compat.deprecated",
@@ -313,7 +311,9 @@ def warn(old: str, advice: str) -> None:
     warnings.warn(f"{old} is deprecated; {advice}", DeprecationWarning, level)
 
 
-def renamed_arguments(**new_names: str) -> Callable[[_Callable], _Callable]:
+def renamed_arguments[Function: Callable[..., Any]](
+    **new_names: str,
+) -> Callable[[Function], Function]:
     """Make a function or a class accept old keywords, given as `old="new"`."""
 
     def decorate(target: Any) -> Any:

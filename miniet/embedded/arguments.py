@@ -24,7 +24,9 @@ def encode_pairs(data: Mapping[Any, str | bytes]) -> dict[bytes, bytes]:
     return {to_bytes(key): to_bytes(value) for key, value in data.items()}
 
 
-def decode_pairs(found: dict[bytes, bytes], prefix: AnyStr) -> dict[AnyStr, AnyStr]:
+def decode_pairs[AnyStr: (bytes, str)](
+    found: dict[bytes, bytes], prefix: AnyStr
+) -> dict[AnyStr, AnyStr]:
     """Return the result of `dump`, as strings of the prefix's type."""
     if isinstance(prefix, bytes):
         return found

@@ -76,7 +76,7 @@ class Holds:
             raise
 
     @asynccontextmanager
-    async def hold(self, stage: str) -> AsyncIterator["AsyncHold"]:
+    async def hold(self, stage: str) -> AsyncIterator[AsyncHold]:
         """Stop writes before a stage; on exit, wait until they have passed it."""
         if stage not in _STAGES:
             raise ValueError(
@@ -182,7 +182,7 @@ def _caller() -> object:
     return calling_thread.get() or asyncio.current_task()
 
 
-def _rejection(put: "asyncio.Future[Any]") -> BaseException | None:
+def _rejection(put: asyncio.Future[Any]) -> BaseException | None:
     """Return a put's error, or None if it has none or has only timed out.
 
     A put that timed out is still applied.

@@ -71,7 +71,7 @@ class Recorder:
 
     def observe(
         self, calls: Mapping[str, MethodCalls], path: str, metadata: Mapping[str, str]
-    ) -> "_Observer | None":
+    ) -> _Observer | None:
         """Return an observer for a new call; None if no recording can need it.
 
         Args:

@@ -354,7 +354,7 @@ class Recording(Calls):
             )
             try:
                 wait(in_this_run, left_s)
-            except (NotRunningError, CancelledError, RuntimeError, TimeoutError):
+            except NotRunningError, CancelledError, RuntimeError, TimeoutError:
                 # The server may be stopped. Retry, because another thread may restart
                 # it.
                 pause(_DOWN_POLL_S)

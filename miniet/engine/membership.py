@@ -30,7 +30,7 @@ class Member:
     client_urls: tuple[str, ...] = ()
     is_learner: bool = False
 
-    def founder(self) -> "Member":
+    def founder(self) -> Member:
         """Return the member as it is known before it publishes its client URLs."""
         return replace(self, client_urls=())
 
@@ -49,7 +49,7 @@ class Member:
         return go_json(document).encode()
 
     @classmethod
-    def from_json(cls, text: bytes) -> "Member":
+    def from_json(cls, text: bytes) -> Member:
         """Decode a member.
 
         Raises:

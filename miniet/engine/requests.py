@@ -103,8 +103,8 @@ class TxnRequest:
     """Run `success` if every comparison is true, else `failure`, in one transaction."""
 
     compare: list[Compare] = field(default_factory=list)
-    success: list["TxnOp"] = field(default_factory=list)
-    failure: list["TxnOp"] = field(default_factory=list)
+    success: list[TxnOp] = field(default_factory=list)
+    failure: list[TxnOp] = field(default_factory=list)
 
 
 @dataclass(slots=True)

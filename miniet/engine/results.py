@@ -38,7 +38,7 @@ class TxnResult:
 
     revision: int
     succeeded: bool
-    responses: list["OpResult"]
+    responses: list[OpResult]
 
 
 OpResult = PutResult | DeleteRangeResult | RangeResult | TxnResult

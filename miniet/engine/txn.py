@@ -49,7 +49,7 @@ class Branch:
     """The chosen branch of a txn, with the operations that will run."""
 
     succeeded: bool
-    operations: "list[PutRequest | DeleteRangeRequest | RangeQuery | Branch]"
+    operations: list[PutRequest | DeleteRangeRequest | RangeQuery | Branch]
 
 
 def is_read_only(request: TxnRequest) -> bool:

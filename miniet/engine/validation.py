@@ -95,7 +95,7 @@ class _Deletes:
         self._starts[first:after] = [start]
         self._ends[first:after] = [end]
 
-    def update(self, other: "_Deletes") -> None:
+    def update(self, other: _Deletes) -> None:
         for start, end in zip(other._starts, other._ends, strict=True):
             self.add(start, end)
 

@@ -35,7 +35,7 @@ class RevisionSample:
     """False for a single Status response. etcd reads its revision before its applied
     index, so the revision can be older than `first_index`."""
 
-    def is_ahead_of(self, other: "RevisionSample") -> bool:
+    def is_ahead_of(self, other: RevisionSample) -> bool:
         """Return whether the revision exceeds `other`'s by more than lag can explain.
 
         Members with the same data have the same revision at each raft index, and an

@@ -110,7 +110,7 @@ class _Part:
         is_directory = len(node.prefix) > 1 and node.prefix.endswith(b"/")
         return _text(node.prefix) + ("" if is_directory and self._is_whole else "*")
 
-    def parts(self) -> "list[_Part]":
+    def parts(self) -> list[_Part]:
         """Return a candidate row per subdirectory, or [] if there is none.
 
         Keys directly in the directory get a candidate row of their own.
@@ -122,7 +122,7 @@ class _Part:
             parts.append(_Part(self.node, is_whole=False))
         return parts
 
-    def leaves(self) -> "Iterator[_Part]":
+    def leaves(self) -> Iterator[_Part]:
         """Yield the candidate rows that result from splitting to the full depth."""
         parts = self.parts()
         if not parts:

@@ -62,7 +62,7 @@ class PrefixCounts:
     log_bytes: int = 0
     """Total length of the keys and values of the operations in the raft log."""
 
-    def add(self, other: "PrefixCounts") -> None:
+    def add(self, other: PrefixCounts) -> None:
         """Add the counts of another prefix."""
         for name in _NAMES:
             setattr(self, name, getattr(self, name) + getattr(other, name))
@@ -90,7 +90,7 @@ class PrefixNode:
         """Child nodes by prefix. None once the node is closed: its children were merged
         into `counts` to bound memory, and it gets no new ones."""
 
-    def walk(self) -> Iterator["PrefixNode"]:
+    def walk(self) -> Iterator[PrefixNode]:
         """Yield this node and all below it, parents first."""
         yield self
         for node in (self.below or {}).values():

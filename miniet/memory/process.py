@@ -79,7 +79,7 @@ def read_process(
             lambda name: os.fsdecode(folder.joinpath(name).read_bytes()),
             None if mapped_path is None else os.path.realpath(mapped_path),
         )
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         raise ProcessLookupError(f"there is no process {pid}") from None
 
 
@@ -97,7 +97,7 @@ def parse_process(read: Callable[[str], str], mapped_path: str | None) -> Proces
     status = _sizes(read("status"))
     try:
         return _read_maps(read, mapped_path, status.get("VmHWM"))
-    except (PermissionError, FileNotFoundError):
+    except PermissionError, FileNotFoundError:
         # Fall back to `status`. Either the process belongs to another user, so that
         # only `status` is readable, or the kernel has no `smaps_rollup`.
         resident, anonymous = status.get("VmRSS", 0), status.get("RssAnon", 0)

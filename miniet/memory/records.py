@@ -10,9 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import MISSING, fields, is_dataclass
 from enum import StrEnum
 from functools import cache
-from typing import Any, TypeVar, Union, cast, get_args, get_origin, get_type_hints
-
-Record = TypeVar("Record")
+from typing import Any, Union, cast, get_args, get_origin, get_type_hints
 
 
 def to_json(value: Any) -> Any:
@@ -26,7 +24,7 @@ def to_json(value: Any) -> Any:
     return [to_json(part) for part in value]
 
 
-def from_json(record: type[Record], document: Any, where: str = "") -> Record:
+def from_json[Record](record: type[Record], document: Any, where: str = "") -> Record:
     """Build a dataclass instance from the output of `to_json`.
 
     Args:

@@ -87,7 +87,7 @@ def with_source(lines: Lines) -> Lines:
             text = texts[line.file]
             source = text[line.line - 1].strip()
             return replace(line, source=source, function=function_at(text, line.line))
-        except (OSError, IndexError):  # the installation has changed since startup
+        except OSError, IndexError:  # the installation has changed since startup
             return line
 
     return {component: tuple(map(quoted, found)) for component, found in lines.items()}

@@ -30,7 +30,7 @@ class RangeCounter:
 
     __slots__ = ("_creations", "_deleted_keys", "_deletions", "_keys")
 
-    def __init__(self, keys: "SortedList[bytes]", index: Sized) -> None:
+    def __init__(self, keys: SortedList[bytes], index: Sized) -> None:
         self._keys = keys
         self._deleted_keys: SortedList[bytes] = SortedList()
         self._creations = KeyLog(index)
@@ -85,7 +85,7 @@ class RangeCounter:
         return count
 
 
-def count_between(keys: "SortedList[bytes]", start: bytes, end: bytes | None) -> int:
+def count_between(keys: SortedList[bytes], start: bytes, end: bytes | None) -> int:
     """Count the keys in [start, end); an `end` of None is unbounded."""
     first: int = keys.bisect_left(start)
     last: int = len(keys) if end is None else keys.bisect_left(end)

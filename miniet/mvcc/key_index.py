@@ -28,7 +28,7 @@ Source: etcd v3.4.9 mvcc/key_index.go. Left out: `since`, which the server never
 from bisect import bisect_right
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from miniet.common.keys import key_text
 from miniet.errors import InvariantError
@@ -36,7 +36,7 @@ from miniet.mvcc import packed
 from miniet.mvcc.packed import Revisions
 from miniet.mvcc.revision import revision_key, tombstone_key
 
-Found: TypeAlias = tuple[int, int, int, int]
+type Found = tuple[int, int, int, int]
 """What a read finds: (main revision, sub revision, create revision, version)."""
 
 # Positions of the fields in a `Found` tuple. `Found` is not a named tuple, because that
@@ -187,14 +187,14 @@ class KeyIndex:
                 return packed.read(generation.revisions, packed.LAST)
         return None
 
-    def generations(self) -> "list[Generation]":
+    def generations(self) -> list[Generation]:
         """Return copies of all generations, oldest first."""
         return [
             Generation(each.created_main, each.version, bytes(each.revisions))
             for each in (*(self.closed or ()), self._newest())
         ]
 
-    def _newest(self) -> "Generation":
+    def _newest(self) -> Generation:
         return Generation(self.created_main, self.version, self.revisions)
 
     @property

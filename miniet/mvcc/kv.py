@@ -96,7 +96,7 @@ class KeyValue:
         )
 
     @classmethod
-    def decode(cls, buffer: bytes | memoryview) -> "KeyValue":
+    def decode(cls, buffer: bytes | memoryview) -> KeyValue:
         """Decode a key-value pair from its wire format; all fields are copies.
 
         Raises:

@@ -8,15 +8,15 @@ them without encoding.
 import struct
 from bisect import bisect_right
 from collections.abc import Iterator
-from typing import Final, TypeAlias
+from typing import Final
 
 from miniet.errors import InvariantError
 from miniet.mvcc.revision import revision_key
 
-Revisions: TypeAlias = bytes | bytearray
+type Revisions = bytes | bytearray
 """Revisions in ascending order. Like a list, it is false if it is empty."""
 
-BackendKey: TypeAlias = bytes | bytearray
+type BackendKey = bytes | bytearray
 """One revision, sliced out of `Revisions`."""
 
 EMPTY: Final = b""

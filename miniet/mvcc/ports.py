@@ -91,7 +91,7 @@ class Backend(Protocol):
         """Make all writes so far durable; block until that is done."""
         ...
 
-    def read_tx(self) -> "ClosingReadTx":
+    def read_tx(self) -> ClosingReadTx:
         """Open a read transaction of the last committed state.
 
         One other thread may use it.

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from operator import itemgetter
-from typing import Final, TypeVar
+from typing import Final
 
 from miniet.common.steps import Sorter, Steps, cost, drain, step_bytes, step_items
 from miniet.mvcc.bulk import BarePairs
@@ -128,7 +128,7 @@ class RangeResult:
         kvs = self.kvs
         return isinstance(kvs, list) and bool(kvs) and isinstance(kvs[0], memoryview)
 
-    def own(self) -> "RangeResult":
+    def own(self) -> RangeResult:
         """Copy any views in `kvs`, so that they stay valid after the next write."""
         if self.has_views:
             self.kvs = list(map(bytes, self.kvs))
@@ -145,7 +145,6 @@ _FIELDS: Final[dict[SortTarget, int]] = {
 """For each sort target that the index stores, its position in the tuple that
 `KeyIndex.get` returns."""
 
-T = TypeVar("T")
 
 _Row = tuple[int | bytes, KeyIndex]
 """A row to sort: the value of the sort target, and the key's index entry."""
@@ -229,7 +228,7 @@ class RangeReader:
                 pairs.append(encode_key_value(entry.key, create, mod, version, b"", 0))
         return pairs
 
-    def _find_steps(
+    def _find_steps[T](
         self, look_up: Callable[[list[KeyIndex]], list[T]], counts: bool
     ) -> Steps[tuple[list[T], int, bool]]:
         """Filter, sort and limit the keys of the range.

@@ -167,7 +167,7 @@ class PinnedTxn(ReadTxn):
         super().__init__(store)
         self._index = store.index
 
-    def __enter__(self) -> "PinnedTxn":
+    def __enter__(self) -> PinnedTxn:
         self._store._pins.append(self.first_revision)
         return self
 
@@ -229,7 +229,7 @@ class WriteTxn(ReadTxn):
         main = self.revision + 1
         return Event(_DELETE, change, main, 0, encode_deleted(change, main))
 
-    def __enter__(self) -> "WriteTxn":
+    def __enter__(self) -> WriteTxn:
         return self
 
     def __exit__(

@@ -74,7 +74,7 @@ from functools import partial
 from pathlib import Path
 from random import randrange
 from signal import SIGHUP, SIGINT, SIGTERM, signal
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
 import grpc
 from google.protobuf.message import DecodeError, Message
@@ -114,8 +114,8 @@ METHODS: dict[str, type[Message]] = {
     "Alarm": pb.AlarmRequest,
 }
 
-Requests: TypeAlias = AsyncIterator[Message]
-Send: TypeAlias = Callable[[bytes], Awaitable[None]]  # waits while the client is slow
+type Requests = AsyncIterator[Message]
+type Send = Callable[[bytes], Awaitable[None]]  # waits while the client is slow
 
 
 class Response(Protocol):
@@ -202,7 +202,7 @@ COLUMNS = {  # each heading, and the decimal places of its values
     "mapped": 1,
     "RSS": 1,
 }
-Row: TypeAlias = dict[str, float]  # by column; an unknown value is left out
+type Row = dict[str, float]  # by column; an unknown value is left out
 
 
 def measure_heap(snapshot: tracemalloc.Snapshot) -> Row:
@@ -283,7 +283,7 @@ def cell(row: Row, name: str) -> str:
 
 # Connecting the node to grpcio
 
-Call: TypeAlias = "grpc.aio.ServicerContext[bytes, bytes]"
+type Call = grpc.aio.ServicerContext[bytes, bytes]
 
 
 class MalformedRequestError(Exception):

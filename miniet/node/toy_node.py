@@ -30,7 +30,7 @@ from miniet import clock, lease, mvcc, raft, releases, watch
 from miniet.backend.backend import Backend
 from miniet.backend.mapped_file import preload
 from miniet.backend.temporary import TemporaryBackend
-from miniet.client.calls import Calls, Response, check_request, interval
+from miniet.client.calls import Calls, check_request, interval
 from miniet.client.errors import ClientError, error_of
 from miniet.common.steps import finish
 from miniet.engine import request_codec, txn, validation
@@ -61,7 +61,7 @@ ELECTION_TIMEOUT_S = 1
 WRITES_PER_COMMIT = 100
 BYTES_PER_COMMIT = 8 << 20
 
-_live_nodes: "WeakValueDictionary[int, ToyNode]" = WeakValueDictionary()
+_live_nodes: WeakValueDictionary[int, ToyNode] = WeakValueDictionary()
 
 
 class ToyNode(Calls, limits.PointsToServer):
@@ -151,7 +151,7 @@ class ToyNode(Calls, limits.PointsToServer):
         self._truncate_log(entry.index)
         self.lessor.promote(ELECTION_TIMEOUT_S)  # leases expire only on the leader
 
-    def call(
+    def call[Response: Message](
         self,
         method: str,
         request: Message,

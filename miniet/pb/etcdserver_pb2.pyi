@@ -40,7 +40,7 @@ class Request(_message.Message):
     Time: int
     Stream: bool
     Refresh: bool
-    def __init__(self, ID: _Optional[int] = ..., Method: _Optional[str] = ..., Path: _Optional[str] = ..., Val: _Optional[str] = ..., Dir: bool = ..., PrevValue: _Optional[str] = ..., PrevIndex: _Optional[int] = ..., PrevExist: bool = ..., Expiration: _Optional[int] = ..., Wait: bool = ..., Since: _Optional[int] = ..., Recursive: bool = ..., Sorted: bool = ..., Quorum: bool = ..., Time: _Optional[int] = ..., Stream: bool = ..., Refresh: bool = ...) -> None: ...
+    def __init__(self, ID: _Optional[int] = ..., Method: _Optional[str] = ..., Path: _Optional[str] = ..., Val: _Optional[str] = ..., Dir: _Optional[bool] = ..., PrevValue: _Optional[str] = ..., PrevIndex: _Optional[int] = ..., PrevExist: _Optional[bool] = ..., Expiration: _Optional[int] = ..., Wait: _Optional[bool] = ..., Since: _Optional[int] = ..., Recursive: _Optional[bool] = ..., Sorted: _Optional[bool] = ..., Quorum: _Optional[bool] = ..., Time: _Optional[int] = ..., Stream: _Optional[bool] = ..., Refresh: _Optional[bool] = ...) -> None: ...
 
 class Metadata(_message.Message):
     __slots__ = ("NodeID", "ClusterID")

@@ -12,7 +12,7 @@ class CaptureRequest(_message.Message):
     label: str
     reset_peak: bool
     with_snapshot: bool
-    def __init__(self, label: _Optional[str] = ..., reset_peak: bool = ..., with_snapshot: bool = ...) -> None: ...
+    def __init__(self, label: _Optional[str] = ..., reset_peak: _Optional[bool] = ..., with_snapshot: _Optional[bool] = ...) -> None: ...
 
 class CaptureResponse(_message.Message):
     __slots__ = ("json",)
@@ -26,7 +26,7 @@ class SetTracingRequest(_message.Message):
     FRAME_COUNT_FIELD_NUMBER: _ClassVar[int]
     on: bool
     frame_count: int
-    def __init__(self, on: bool = ..., frame_count: _Optional[int] = ...) -> None: ...
+    def __init__(self, on: _Optional[bool] = ..., frame_count: _Optional[int] = ...) -> None: ...
 
 class SetTracingResponse(_message.Message):
     __slots__ = ()
@@ -40,7 +40,7 @@ class InspectRequest(_message.Message):
     key: bytes
     prefix: bool
     limit: int
-    def __init__(self, key: _Optional[bytes] = ..., prefix: bool = ..., limit: _Optional[int] = ...) -> None: ...
+    def __init__(self, key: _Optional[bytes] = ..., prefix: _Optional[bool] = ..., limit: _Optional[int] = ...) -> None: ...
 
 class InspectResponse(_message.Message):
     __slots__ = ("json",)

@@ -17,7 +17,7 @@ class EntryId:
     index: int = 0
 
     @classmethod
-    def of(cls, entry: Entry) -> "EntryId":
+    def of(cls, entry: Entry) -> EntryId:
         """Return the id of `entry`."""
         return cls(entry.term, entry.index)
 

@@ -244,7 +244,7 @@ class Message:
     """Identifies a heartbeat's read requests, or gives the reason for a vote
     request."""
 
-    responses: "Sequence[Message]"
+    responses: Sequence[Message]
     """Only in messages to the node's own storage: the messages to send when the storage
     has finished the work."""
 
@@ -263,7 +263,7 @@ class Message:
         reject: bool = False,
         reject_hint: int = 0,
         context: bytes = b"",
-        responses: "Sequence[Message]" = (),
+        responses: Sequence[Message] = (),
     ) -> None:
         self.type = type
         self.to = to
@@ -299,7 +299,7 @@ class ConfChange:
     node_id: int
     context: bytes = b""
 
-    def as_v2(self) -> "ConfChangeV2":
+    def as_v2(self) -> ConfChangeV2:
         """Return the same change in the v2 format."""
         return ConfChangeV2(
             (NodeChange(self.type, self.node_id),), context=self.context

@@ -87,7 +87,7 @@ class Inflights:
         self._window.clear()
         self.payload_bytes = 0
 
-    def copy(self) -> "Inflights":
+    def copy(self) -> Inflights:
         """Return an independent copy."""
         other = Inflights(self.count_max, self.bytes_max)
         other._window = self._window.copy()
@@ -163,7 +163,7 @@ class Progress:
             parts.append(f"inflight={len(self.inflights)}{full}")
         return " ".join(parts)
 
-    def copy(self) -> "Progress":
+    def copy(self) -> Progress:
         """Return an independent copy."""
         other = Progress(self.match, self.next, self.inflights.copy())
         other.sent_commit = self.sent_commit

@@ -38,9 +38,6 @@ TRANSITIONS: Final = frozenset(
 )
 """Allowed changes of role, as (role, next role); any other change is a bug."""
 
-# These constants are module globals for speed, because every put reads them. CPython
-# 3.11 looks up a global ten times as fast as an enum member.
-_APP_RESP: Final = MessageType.APP_RESP
 _FORWARDED: Final = frozenset({MessageType.PROP, MessageType.READ_INDEX})
 _VOTING: Final = frozenset(
     {
@@ -290,7 +287,7 @@ class Raft:
             entry.term = term
             entry.index = index
         self.log.append(entries)
-        self.send(Message(_APP_RESP, self.id, index=index))
+        self.send(Message(MessageType.APP_RESP, self.id, index=index))
 
     def _admit(self, payload: int) -> None:
         limit = self.config.uncommitted_bytes_max

@@ -7,24 +7,21 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field, fields
 from enum import Enum, IntEnum
-from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar, dataclass_transform
+from typing import TYPE_CHECKING, Any, dataclass_transform
 
 from miniet.common.keys import to_bytes
 
-_Class = TypeVar("_Class")
-_Stored = TypeVar("_Stored")
-
 if TYPE_CHECKING:
 
-    class _AcceptsText(Generic[_Stored]):
-        """A type for fields that may be set to a `str`, but are read as `_Stored`."""
+    class _AcceptsText[Stored]:
+        """A type for fields that may be set to a `str`, but are read as `Stored`."""
 
-        def __get__(self, request: object, kind: object) -> _Stored: ...
-        def __set__(self, request: object, value: _Stored | str) -> None: ...
+        def __get__(self, request: object, kind: object) -> Stored: ...
+        def __set__(self, request: object, value: Stored | str) -> None: ...
 
-    _Text: TypeAlias = _AcceptsText[bytes]
-    _Operand: TypeAlias = _AcceptsText[int | bytes]
-    _Choice: TypeAlias = _AcceptsText[int]
+    type _Text = _AcceptsText[bytes]
+    type _Operand = _AcceptsText[int | bytes]
+    type _Choice = _AcceptsText[int]
 else:
     _Text = bytes | str
     _Operand = int | bytes | str
@@ -149,7 +146,7 @@ def _source(name: str, value: object) -> str:
 
 
 @dataclass_transform()
-def _request(kind: type[_Class]) -> type[_Class]:
+def _request[Class](kind: type[Class]) -> type[Class]:
     """Turn a request class into a frozen dataclass.
 
     This replaces a plain `@dataclass`, with which mypy would ignore `_AcceptsText`.
@@ -253,7 +250,7 @@ class Txn(_Request):
     failure: "tuple[Operation, ...]" = ()
 
 
-Operation: TypeAlias = Put | DeleteRange | Range | Txn
+Operation = Put | DeleteRange | Range | Txn
 
 
 @dataclass(frozen=True)
@@ -294,7 +291,7 @@ class TxnAnswer:
     answers: "list[Answer]"
 
 
-Answer: TypeAlias = RangeAnswer | PutAnswer | DeleteAnswer | TxnAnswer
+Answer = RangeAnswer | PutAnswer | DeleteAnswer | TxnAnswer
 
 
 @_request
@@ -394,13 +391,11 @@ class ReadEvents(_Request):
     """Read the watch stream until every watcher is up to date, and check the events."""
 
 
-StreamRequest: TypeAlias = (
-    OpenWatcher | CancelWatcher | RequestProgress | StopReading | ReadEvents
-)
-Request: TypeAlias = (
+StreamRequest = OpenWatcher | CancelWatcher | RequestProgress | StopReading | ReadEvents
+Request = (
     Operation | Watch | Grant | Revoke | Compact | HashKV | Defragment | Restart
 ) | (MeasureSpace | StreamRequest)
-History: TypeAlias = list[Request]
+History = list[Request]
 
 
 @dataclass(frozen=True)
@@ -427,7 +422,7 @@ class SizeAnswer:
     is_limit: bool = False
 
 
-WatchEvent: TypeAlias = tuple[Change, Change | None]
+WatchEvent = tuple[Change, Change | None]
 """A change, and the key-value pair before it."""
 
 
@@ -456,7 +451,7 @@ class ProgressAnswer:
     is_early: bool = False
 
 
-Outcome: TypeAlias = (
-    Answer | Done | HashAnswer | SizeAnswer | WatchAnswer | ProgressAnswer
-) | (Reason | str | None)
+Outcome = (Answer | Done | HashAnswer | SizeAnswer | WatchAnswer | ProgressAnswer) | (
+    Reason | str | None
+)
 """The result of a request. A `str` is an unexpected error; None is a plain success."""

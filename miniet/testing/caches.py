@@ -595,7 +595,7 @@ class _Check:
         try:
             try:
                 yield
-            except (AssertionError, ValueError):
+            except AssertionError, ValueError:
                 check_result("read", self._read(), may_yield=True)
                 raise
         except Exception as error:

@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import partial
 from itertools import permutations
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 from miniet.common.keys import prefix_range
 from miniet.testing.api import (
@@ -43,7 +43,6 @@ from miniet.testing.api import (
 )
 from miniet.testing.model import COMPARED, SORT_KEYS, Model, in_range
 
-_Option = TypeVar("_Option")
 _KEYS = (b"a", b"b", b"ab", b"c")
 _IDLE_KEY = b"0"
 """The idle watcher's key. It sorts before `_KEYS`, so their ranges never contain it."""
@@ -293,7 +292,7 @@ class Generator:
         for request in requests:
             self._add(request)
 
-    def _pick(self, options: Sequence[_Option]) -> _Option:
+    def _pick[Option](self, options: Sequence[Option]) -> Option:
         return options[self._choose(len(options))]
 
     def _varies(self) -> bool:

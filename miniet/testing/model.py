@@ -120,7 +120,7 @@ class Model:
         elif not isinstance(given, Release):
             raise TypeError(f"release must be a version such as '3.6', not {given!r}")
 
-    def copy(self) -> "Model":
+    def copy(self) -> Model:
         """Return an independent copy."""
         return replace(
             self,
@@ -266,7 +266,7 @@ class Model:
             return compare.target != CompareTarget.VALUE and _matches(nothing, compare)
         return all(_matches(pair, compare) for pair in pairs)
 
-    def _check_put(self, put: Put, earlier: "list[Put | DeleteRange | Range]") -> None:
+    def _check_put(self, put: Put, earlier: list[Put | DeleteRange | Range]) -> None:
         lease = put.lease
         if lease and self.release.checks_lease_of_put_first:
             self._lease(lease)
@@ -539,7 +539,7 @@ def _matches(pair: Change, compare: Compare) -> bool:
     return _HOLDS[compare.result](COMPARED[compare.target](pair), compare.operand)
 
 
-def _flat(chosen: tuple[bool, list[Any]]) -> "Iterator[Put | DeleteRange | Range]":
+def _flat(chosen: tuple[bool, list[Any]]) -> Iterator[Put | DeleteRange | Range]:
     """Yield the chosen operations in execution order, flattening nested txns."""
     for operation in chosen[1]:
         if isinstance(operation, tuple):

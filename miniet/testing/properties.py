@@ -159,7 +159,7 @@ class Violation:
 def play(
     history: History,
     target: Target,
-    checks: "Counter[Property] | None" = None,
+    checks: Counter[Property] | None = None,
     after: Callable[[int], object] = lambda position: None,
     release: Release = BASE_RELEASE,
     exercised: set[Property] | None = None,
@@ -240,7 +240,7 @@ def _exercises(checked: Property, model: Model, expected: Outcome) -> bool:
 
 
 def _ask_stream(
-    watchers: Watchers, request: StreamRequest, checks: "Counter[Property]"
+    watchers: Watchers, request: StreamRequest, checks: Counter[Property]
 ) -> tuple[Property, Outcome, Outcome]:
     if isinstance(request, ReadEvents) and watchers.are_open:
         checks.update([Property.DELIVERY, *[Property.PROGRESS] * watchers.has_asked])

@@ -150,7 +150,7 @@ class Remote:
                 return SizeAnswer(size)
             pause(_POLL_INTERVAL_S)
 
-    def open_stream(self) -> "_Stream":
+    def open_stream(self) -> _Stream:
         return _Stream(self, self._host.client(), self._silence_s)
 
     def may_have_received(self, message: str, since_s: float) -> bool:

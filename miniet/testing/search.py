@@ -385,7 +385,7 @@ class Search:
         self,
         history: History,
         found: list[Violation],
-        checks: "Counter[Property] | None" = None,
+        checks: Counter[Property] | None = None,
         exercised: set[Property] | None = None,
         silence_s: float | None = None,
     ) -> None:

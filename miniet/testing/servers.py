@@ -56,7 +56,7 @@ def check_command(command: Sequence[str]) -> None:
 
 
 @contextmanager
-def new_server(command: Sequence[str]) -> Iterator["ServerProcess"]:
+def new_server(command: Sequence[str]) -> Iterator[ServerProcess]:
     """Run an empty server on loopback; then kill it and remove its data.
 
     Raises:

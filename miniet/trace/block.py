@@ -222,7 +222,7 @@ class Block:
                 if wait_s_max and not self._holds.stop_writes:
                     await self._catch_up()
                 await self._driver.wait_idle()
-        except (TimeoutError, RequestError):
+        except TimeoutError, RequestError:
             self._lagged_at.append(moment)
         self._check_running()
         self._holds.commit()
@@ -234,7 +234,7 @@ class Block:
             try:
                 await asyncio.wait_for(self._driver.read_point(), _STALL_S_MAX)
                 break
-            except (TimeoutError, RequestError):
+            except TimeoutError, RequestError:
                 self._driver.check_running()
                 if engine.applied_index == applied_index and not engine.is_applying:
                     raise

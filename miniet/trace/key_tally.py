@@ -5,7 +5,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from enum import IntEnum
 from itertools import takewhile
 from operator import eq, itemgetter
-from typing import TypeVar
 
 from miniet.memory.prefixes import PREFIX_BYTES_MAX
 
@@ -13,7 +12,6 @@ _RECENT_MAX = 512
 _GROUP_COUNT = 96
 _HEAVY_SHARE = 0.04
 _AMOUNT, _COUNT = itemgetter(0), itemgetter(1)
-_Item = TypeVar("_Item")
 
 
 class Kind(IntEnum):
@@ -132,7 +130,7 @@ def similar_keys(
             count -= share
 
 
-def items_at(items: list[_Item], places: Sequence[int]) -> list[_Item]:
+def items_at[Item](items: list[Item], places: Sequence[int]) -> list[Item]:
     """Return the items of one group of `similar_keys`."""
     if isinstance(places, range):  # slicing avoids allocating an int per index
         return items[places.start : places.stop]

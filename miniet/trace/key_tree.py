@@ -52,7 +52,7 @@ class KeyTreeNode:
 
     name: Name
     own: list[Entry] = field(default_factory=list)
-    children: "list[KeyTreeNode]" = field(default_factory=list)
+    children: list[KeyTreeNode] = field(default_factory=list)
 
     def entries(self) -> list[Entry]:
         """Return the entries of this node and of all its descendants."""

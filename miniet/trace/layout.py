@@ -100,7 +100,7 @@ def _needs_ascii() -> bool:
     """Return whether stdout's encoding lacks the sparkline characters."""
     try:
         _BARS.encode(getattr(sys.stdout, "encoding", None) or "utf-8")
-    except (UnicodeError, LookupError):
+    except UnicodeError, LookupError:
         return True
     return False
 

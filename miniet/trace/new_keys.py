@@ -73,7 +73,7 @@ class _Group:
         self.live_count += count
         self.changes[interval] = self.changes.get(interval, 0) + count
 
-    def absorb(self, other: "_Group") -> None:
+    def absorb(self, other: _Group) -> None:
         self.large_bytes += other.large_bytes
         self.recent_count += other.recent_count
         for interval, count in other.changes.items():

@@ -74,7 +74,7 @@ class Result:
         """
         return frozenset(c.component for c in self.growth.components if c.is_estimated)
 
-    def without_exit_marks(self) -> "Result":
+    def without_exit_marks(self) -> Result:
         """Remove the marks of watchers that closed because the traced program exited.
 
         Those watchers closed after the last request, just before the trace ended.

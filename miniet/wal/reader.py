@@ -60,7 +60,7 @@ class RecordReader:
     def __repr__(self) -> str:
         return f"<RecordReader of {len(self._paths)} files at {self.offset}>"
 
-    def __iter__(self) -> Generator[tuple[int, memoryview], None, None]:
+    def __iter__(self) -> Generator[tuple[int, memoryview]]:
         """Yield (type, data) of every record; a CRC record has empty data.
 
         Close the generator if you stop early. In the compiled build, dropping the

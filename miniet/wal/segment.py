@@ -42,7 +42,7 @@ class SegmentName:
         return f"{self.sequence:016x}-{self.first_index:016x}.wal"
 
     @classmethod
-    def parse(cls, name: str) -> "SegmentName | None":
+    def parse(cls, name: str) -> SegmentName | None:
         """Parse a file name; return None if it is not the name of a segment."""
         match = _NAME.fullmatch(name)
         return cls(int(match[1], 16), int(match[2], 16)) if match else None
@@ -114,7 +114,7 @@ class SegmentFile:
         return f"<SegmentFile {self.name} fd={self.fd}>"
 
     @classmethod
-    def open(cls, directory: Path, name: SegmentName) -> "SegmentFile":
+    def open(cls, directory: Path, name: SegmentName) -> SegmentFile:
         """Open and lock an existing segment.
 
         Raises:

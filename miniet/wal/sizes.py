@@ -65,7 +65,7 @@ def _entries(path: Path, data_bytes: int) -> Iterator[tuple[int, int, bytes]]:
             if head[LENGTH_BYTES + 1] == RecordType.ENTRY:
                 yield _entry(head, data_bytes)
             offset += LENGTH_BYTES + size + padding
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         return  # the server is still writing this record
     finally:
         os.close(fd)

@@ -150,7 +150,7 @@ class Wal:
         sync: bool = True,
         on_fsync: Callable[[float], None] | None = None,
         segment_bytes: int = SEGMENT_BYTES,
-    ) -> "Wal":
+    ) -> Wal:
         """Create a new log; a crash leaves either a complete log or none.
 
         Args:
@@ -201,7 +201,7 @@ class Wal:
         sync: bool = True,
         on_fsync: Callable[[float], None] | None = None,
         segment_bytes: int = SEGMENT_BYTES,
-    ) -> tuple["Wal", WalContents]:
+    ) -> tuple[Wal, WalContents]:
         """Lock a log, read it from a snapshot on, and prepare it for appending.
 
         Args:

@@ -124,7 +124,7 @@ class EventBatch:
         events.append(event)
         self.byte_count += len(event.encoded)
 
-    def copy(self) -> "EventBatch":
+    def copy(self) -> EventBatch:
         """Return a batch with the same events and a `holder_count` of 0."""
         batch = EventBatch()
         batch.events = self.events.copy()

@@ -17,14 +17,11 @@ Source: etcd v3.4.9 pkg/adt/interval_tree.go (red-black, same augmentation).
 
 from collections.abc import Iterator
 from random import Random
-from typing import Generic, TypeVar
 
 from miniet.errors import InvariantError
 
-Value = TypeVar("Value")
 
-
-class _Node(Generic[Value]):
+class _Node[Value]:
     __slots__ = (
         "begin",
         "end",
@@ -66,7 +63,7 @@ class _Node(Generic[Value]):
         self.end_max = greatest
 
 
-class IntervalTree(Generic[Value]):
+class IntervalTree[Value]:
     """A map from ranges to values that finds all ranges which contain a key.
 
     Memory: one node with seven fields per distinct range; `begin` and `end` are kept,
@@ -145,7 +142,7 @@ class IntervalTree(Generic[Value]):
         return node
 
 
-def _in_order(root: _Node[Value] | None) -> Iterator[_Node[Value]]:
+def _in_order[Value](root: _Node[Value] | None) -> Iterator[_Node[Value]]:
     above: list[_Node[Value]] = []
     node = root
     while above or node is not None:
@@ -157,7 +154,7 @@ def _in_order(root: _Node[Value] | None) -> Iterator[_Node[Value]]:
         node = node.right
 
 
-def _insert(node: _Node[Value] | None, new: _Node[Value]) -> _Node[Value]:
+def _insert[Value](node: _Node[Value] | None, new: _Node[Value]) -> _Node[Value]:
     if node is None:
         return new
     if new.priority > node.priority:
@@ -172,7 +169,7 @@ def _insert(node: _Node[Value] | None, new: _Node[Value]) -> _Node[Value]:
     return node
 
 
-def _split(
+def _split[Value](
     node: _Node[Value] | None, at: _Node[Value]
 ) -> tuple[_Node[Value] | None, _Node[Value] | None]:
     """Split a subtree into the ranges before `at` and the ranges after it."""
@@ -187,7 +184,7 @@ def _split(
     return before, node
 
 
-def _remove(
+def _remove[Value](
     node: _Node[Value] | None, begin: bytes, end: bytes | None
 ) -> _Node[Value] | None:
     if node is None:
@@ -206,7 +203,7 @@ def _no_such_range(begin: bytes, end: bytes | None) -> InvariantError:
     return InvariantError(f"the interval tree has no range from {begin!r} to {end!r}")
 
 
-def _join(
+def _join[Value](
     before: _Node[Value] | None, after: _Node[Value] | None
 ) -> _Node[Value] | None:
     """Join two subtrees; all ranges of `before` must sort before those of `after`."""

@@ -67,7 +67,7 @@ class WatchResponse:
     events: Sequence[bytes] = ()
     more_ids: Sequence[int] = ()
 
-    def fragments(self, limit_bytes: int) -> Iterator["WatchResponse"]:
+    def fragments(self, limit_bytes: int) -> Iterator[WatchResponse]:
         """Split into responses below `limit_bytes`; a large event is sent alone.
 
         All but the last are marked as fragments. The size is computed with the largest

@@ -184,7 +184,7 @@ class WatchRegistry(ABC):
             return pair
         try:
             pairs = store.read().range(RangeQuery(key=key, revision=revision)).kvs
-        except (CompactedError, FutureRevisionError):
+        except CompactedError, FutureRevisionError:
             # FutureRevisionError: the store was emptied for a leader's snapshot.
             return None
         pair = bytes(pairs[0]) if pairs else None

@@ -49,7 +49,7 @@ class StepCosts:
         """Make the server yield after this write, so that streams can send."""
         self.items = step_items()
 
-    def sending(self, batches: Batches) -> "StepCosts":
+    def sending(self, batches: Batches) -> StepCosts:
         """Return a context manager that adds the cost of queueing to `items`.
 
         Queue `batches` inside the `with` block. If they have too many events to count

@@ -43,7 +43,7 @@ class StreamHost(Protocol):
         """Return the event's encoded prev_kv, or None if there is none."""
         ...
 
-    def remove_stream(self, stream: "WatchStream") -> None:
+    def remove_stream(self, stream: WatchStream) -> None:
         """Remove a stream that has no watchers left."""
         ...
 

@@ -135,11 +135,10 @@ class WatchableStore(WatchRegistry):
         self._told_revision = revision
         if not batches:
             return
-        synced = WatcherState.SYNCED  # the lookup is slow in Python 3.11
         with self._costs.sending(batches):
             for watcher, batch in batches.items():
-                if watcher.state is not synced:  # its state changed after the matching
-                    continue
+                if watcher.state is not WatcherState.SYNCED:
+                    continue  # its state changed after the matching
                 if not watcher.send(revision, batch):
                     watcher.min_revision = revision + 1
                     self._move(watcher, WatcherChange.NO_ROOM, batch)

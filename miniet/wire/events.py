@@ -6,7 +6,6 @@ themselves, because the `__init__` that `dataclass` generates is never compiled.
 """
 
 from dataclasses import dataclass, field
-from typing import TypeAlias
 
 from miniet.wire.call import Call
 from miniet.wire.errors import ErrorCode
@@ -71,6 +70,4 @@ class ConnectionEnded:
     text: str
 
 
-Event: TypeAlias = (
-    CallStarted | MessageReceived | RequestEnded | CallAborted | ConnectionEnded
-)
+Event = CallStarted | MessageReceived | RequestEnded | CallAborted | ConnectionEnded

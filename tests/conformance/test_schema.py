@@ -28,7 +28,7 @@ def descriptors_inside(program: bytes) -> Iterator[FileDescriptorProto]:
                 program[start : start + FILE_BYTES_MAX]
             )
             file = FileDescriptorProto.FromString(raw)
-        except (zlib.error, DecodeError):
+        except zlib.error, DecodeError:
             continue
         if file.name.endswith(".proto"):
             yield file

@@ -7,7 +7,7 @@ gave it; a refusal becomes its text.
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Any, TypeAlias
+from typing import Any
 
 from google.protobuf.message import Message
 
@@ -74,7 +74,7 @@ class Defragment:
     pass
 
 
-Call: TypeAlias = (
+type Call = (
     Put
     | DeleteRange
     | Txn
@@ -224,7 +224,7 @@ def _heard_txn(response: rpc_pb2.TxnResponse) -> Any:
     return (response.header.revision, response.succeeded, parts)
 
 
-def _heard_pair(pair: "kv_pb2.KeyValue | None") -> Any:
+def _heard_pair(pair: kv_pb2.KeyValue | None) -> Any:
     if pair is None:
         return None
     return (

@@ -290,7 +290,7 @@ class SimulatedDisk:
             self._rename_all(directory, now, contents)
 
     def _rename_all(
-        self, directory: Path, now: dict[str, int], before: "dict[str, Path | bytes]"
+        self, directory: Path, now: dict[str, int], before: dict[str, Path | bytes]
     ) -> None:
         aside = directory / "names.moved"
         aside.mkdir()
@@ -347,7 +347,7 @@ def _mixed(before: bytes, now: bytes, random: Random) -> bytes:
     return bytes(mixed)
 
 
-def _names_in(directory: "int | Path") -> dict[str, int]:
+def _names_in(directory: int | Path) -> dict[str, int]:
     """Return name -> inode of everything but what LMDB writes."""
     with os.scandir(directory) as entries:
         return {

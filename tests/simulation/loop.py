@@ -13,9 +13,7 @@ from contextvars import Context, ContextVar
 from heapq import heappop, heappush
 from itertools import count
 from math import inf
-from typing import Any, TypeVar
-
-Result = TypeVar("Result")
+from typing import Any
 
 Delay = Callable[[object], tuple[float, float]]
 """Owner -> seconds until the work of its thread begins, and until it is known."""
@@ -90,7 +88,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
             if not handle.cancelled():
                 handle._run()
 
-    def _take_due(self, ready: "deque[Handle]") -> None:
+    def _take_due(self, ready: deque[Handle]) -> None:
         timers = self._timers
         while timers and timers[0][0] <= self._now_s:
             timer = heappop(timers)[2]
@@ -100,9 +98,9 @@ class VirtualLoop(asyncio.BaseEventLoop):
     def _write_to_self(self) -> None:
         """Nobody has to be woken: there is only one thread."""
 
-    def run_in_executor(  # type: ignore[override]
+    def run_in_executor[Result](  # type: ignore[override]
         self, executor: Any, work: Callable[..., Result], *arguments: Any
-    ) -> "asyncio.Future[Result]":
+    ) -> asyncio.Future[Result]:
         """Do what a thread would: at one moment in a while, known a while later.
 
         Work of one executor does not overtake; its own threads are left alone.
@@ -152,11 +150,11 @@ async def wait_until(claim: Callable[[], bool], seconds_max: float = inf) -> boo
     return True
 
 
-def _set_result(future: "asyncio.Future[Any]", outcome: Any) -> None:
+def _set_result(future: asyncio.Future[Any], outcome: Any) -> None:
     if not future.done():
         future.set_result(outcome)
 
 
-def _set_exception(future: "asyncio.Future[Any]", error: BaseException) -> None:
+def _set_exception(future: asyncio.Future[Any], error: BaseException) -> None:
     if not future.done():
         future.set_exception(error)

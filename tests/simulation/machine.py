@@ -95,7 +95,7 @@ class Life:
     member: BuiltMember
     driver: Driver
     methods: dict[str, Method]
-    cut: "asyncio.Future[None]"
+    cut: asyncio.Future[None]
     """Done when clients find their connections closed."""
 
 
@@ -103,7 +103,7 @@ class Joins(Protocol):
     """Connects a member that has begun to run with the other ones."""
 
     def __call__(
-        self, machine: "Machine", built: BuiltMember, member: ClusterMember
+        self, machine: Machine, built: BuiltMember, member: ClusterMember
     ) -> None: ...
 
 
@@ -202,7 +202,7 @@ class Machine:
         self._stopped_how = ending
         self.disk.calls_left = calls
 
-    def spawn(self, work: "Coroutine[Any, Any, Any]") -> "asyncio.Task[Any]":
+    def spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         """Run something that ends with the member."""
         context = copy_context()
         context.run(OWNER.set, self)

@@ -96,7 +96,7 @@ class Connection:
             raise LostError
         return outcome
 
-    async def open(self, path: str, window: int) -> "StreamCall":
+    async def open(self, path: str, window: int) -> StreamCall:
         """Open a stream of both directions.
 
         Args:
@@ -112,7 +112,7 @@ class Connection:
         stream.task = self._machine.spawn(_outcome(handling))
         return stream
 
-    async def _reach(self) -> "tuple[Life, asyncio.Future[None]]":
+    async def _reach(self) -> tuple[Life, asyncio.Future[None]]:
         await asyncio.sleep(self._latency_s())
         life = self._machine.life
         if life is None:
@@ -120,7 +120,7 @@ class Connection:
             raise UnreachableError
         return life, self._dropped
 
-    async def _travel(self, dropped: "asyncio.Future[None]", life: Life) -> None:
+    async def _travel(self, dropped: asyncio.Future[None], life: Life) -> None:
         """Wait for something on its way to the client."""
         timer = self._loop.create_task(asyncio.sleep(self._latency_s()))
         try:
@@ -141,7 +141,7 @@ class StreamCall:
         self,
         connection: Connection,
         life: Life,
-        dropped: "asyncio.Future[None]",
+        dropped: asyncio.Future[None],
         window: int,
     ) -> None:
         self._connection = connection
@@ -208,7 +208,7 @@ async def _outcome(handling: Any) -> Any:
         return await handling
     except RequestError as error:
         return status_of(error, release_of(DEFAULT_RELEASE))
-    except (DataError, PowerLost):
+    except DataError, PowerLost:
         return None  # the member is about to end; its clients are cut off
     except Exception as error:
         return error

@@ -32,7 +32,7 @@ class Plan:
     step_s: float
 
     @classmethod
-    def of(cls, random: Random) -> "Plan":
+    def of(cls, random: Random) -> Plan:
         """Choose one."""
         retention = random.choice(
             ({},) * 6

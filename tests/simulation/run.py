@@ -258,10 +258,10 @@ class Run:
             *(watcher.connection for watcher in self.watchers),
         ]
 
-    def start(self, work: Coroutine[Any, Any, Any]) -> "asyncio.Task[Any]":
+    def start(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         return self.loop.create_task(work)
 
-    def client(self, name: str, history: "list[Operation] | None" = None) -> Client:
+    def client(self, name: str, history: list[Operation] | None = None) -> Client:
         return self.client_type(
             name,
             self.connect(name),
@@ -414,7 +414,7 @@ async def _play_then_audit(run: Run) -> None:
     await run.audit()
 
 
-async def cancelled(*tasks: "asyncio.Task[Any]") -> None:
+async def cancelled(*tasks: asyncio.Task[Any]) -> None:
     """Cancel tasks and wait until they have ended, however."""
     for task in tasks:
         task.cancel()

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
-from typing import Any, TypeAlias
+from typing import Any
 
 from miniet.testing.api import (
     Change,
@@ -27,7 +27,7 @@ from tests.simulation.calls import (
 )
 from tests.support.linearizability import Operation, Specification
 
-Told: TypeAlias = Mapping[int, list[Change]]
+type Told = Mapping[int, list[Change]]
 """Revision -> all its changes in order, as somebody heard them from the server."""
 
 
@@ -37,7 +37,7 @@ class State(Model):
     history_mark: int = 0
     """The same for two states with the same changes behind them."""
 
-    def branch(self) -> "State":
+    def branch(self) -> State:
         """Return a state of its own, to be led elsewhere; changes are shared."""
         state = State(
             self.min_ttl_s,

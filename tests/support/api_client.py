@@ -186,7 +186,7 @@ class ApiClient:
         call = self.channel.stream_stream(path)
         return call(iter(requests), timeout=ANSWER_SECONDS_MAX)
 
-    def watch(self, **create: Any) -> "WatchCall":
+    def watch(self, **create: Any) -> WatchCall:
         """Open a watch stream; with arguments, create a first watcher on it."""
         stream = WatchCall(self.channel, self.metadata)
         if create:
@@ -205,7 +205,7 @@ class ApiClient:
             stream.cancel()
         return found
 
-    def keep_alive(self) -> "StreamCall":
+    def keep_alive(self) -> StreamCall:
         """Open a stream of lease renewals."""
         return StreamCall(
             self.channel,

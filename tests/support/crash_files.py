@@ -158,7 +158,7 @@ class Disk:
             self._held.callback(os.close, os.open(path, os.O_RDONLY))
         return self._nodes[inode]
 
-    def _copy(self, inode: int, target: Path, rng: Random, style: "Style") -> None:
+    def _copy(self, inode: int, target: Path, rng: Random, style: Style) -> None:
         versions = self._nodes[inode].seen
         if isinstance(versions[-1], dict):
             target.mkdir()

@@ -181,7 +181,7 @@ class EngineCluster:
                 return member_id
         return 0
 
-    def serve(self) -> "EngineCluster":
+    def serve(self) -> EngineCluster:
         """Run until all running members serve clients."""
         self.run_until(lambda: all(rig.engine.is_serving for rig in self.rigs.values()))
         assert self.leader_id

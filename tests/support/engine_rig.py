@@ -55,7 +55,7 @@ class MemoryLog:
         self.entries = [entry for entry in self.entries if entry.index > snapshot.index]
         self.sync()
 
-    def crashed(self) -> "MemoryLog":
+    def crashed(self) -> MemoryLog:
         """Return a copy with only the synced contents, as after a power failure."""
         left = MemoryLog()
         left.snapshot, left.hard_state, left.entries = self._durable
@@ -120,7 +120,7 @@ class EngineRig:
 
     # ---- driving
 
-    def started(self) -> "EngineRig":
+    def started(self) -> EngineRig:
         """Campaign and run until idle, as a server does before it accepts clients."""
         self.engine.campaign_soon()
         self.run()
@@ -156,7 +156,7 @@ class EngineRig:
         settle(self.turn, "raft's Ready loop")
         self.check()
 
-    def restarted(self, *, crash: bool = True) -> "EngineRig":
+    def restarted(self, *, crash: bool = True) -> EngineRig:
         """Return a new, unstarted rig with this rig's durable state and clock.
 
         Args:

@@ -18,9 +18,7 @@ Sources: J. Wing, C. Gong, Testing and Verifying Concurrent Objects, 1993; G. Lo
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass, field
 from math import inf
-from typing import Any, Generic, TypeVar
-
-State = TypeVar("State")
+from typing import Any
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +42,7 @@ class Operation:
 
 
 @dataclass(frozen=True)
-class Specification(Generic[State]):
+class Specification[State]:
     """The behavior of a sequential server.
 
     step: returns the state after an operation, without mutating its argument. It must
@@ -60,7 +58,7 @@ class Specification(Generic[State]):
 
 
 @dataclass
-class Verdict(Generic[State]):
+class Verdict[State]:
     """The result of the search.
 
     order: a valid linearization or, if there is none, the longest valid partial one.
@@ -82,7 +80,7 @@ class Verdict(Generic[State]):
         return self.is_decided and not self.stuck
 
 
-def check(
+def check[State](
     operations: Sequence[Operation],
     specification: Specification[State],
     steps_max: int = 20_000,
@@ -129,7 +127,7 @@ def check(
     return best
 
 
-class _Search(Generic[State]):
+class _Search[State]:
     """Finds the operations that may come next, and remembers the visited states."""
 
     def __init__(

@@ -5,13 +5,13 @@ raises. So code that breaks the contract fails here too, and not only on LMDB.
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 from sortedcontainers import SortedDict
 
 from miniet.errors import DataError
 
-Pairs: TypeAlias = Any  # SortedDict[bytes, bytes]; sortedcontainers has no types
+type Pairs = Any  # SortedDict[bytes, bytes]; sortedcontainers has no types
 
 
 class _Read:
@@ -182,6 +182,6 @@ class MemoryBackend:
     def read_tx(self) -> MemoryReadTx:
         return MemoryReadTx(_copy(self._committed))
 
-    def crashed(self) -> "MemoryBackend":
+    def crashed(self) -> MemoryBackend:
         """Return what a crash now would leave: the committed state."""
         return MemoryBackend(self._committed)

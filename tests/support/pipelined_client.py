@@ -28,7 +28,7 @@ from tests.support.api_client import (
 class Call:
     """A unary or streaming call. `end` is None while it is open."""
 
-    def __init__(self, client: "PipelinedClient", stream: int, answers: Any) -> None:
+    def __init__(self, client: PipelinedClient, stream: int, answers: Any) -> None:
         self._client = client
         self._stream = stream
         self._answers = answers

@@ -36,7 +36,7 @@ class Change:
         return EventType.DELETE if self.value is None else EventType.PUT
 
     @property
-    def plain(self) -> "Change":
+    def plain(self) -> Change:
         return Change(self.revision, self.key, self.value)
 
 
@@ -107,7 +107,7 @@ class Rig:
         pair = self.model.pair(change.key, change.revision - 1)
         return None if pair is None else pair.value
 
-    def client(self) -> "Client":
+    def client(self) -> Client:
         return Client(self)
 
     def check(self) -> None:

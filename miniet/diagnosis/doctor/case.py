@@ -7,7 +7,7 @@ finding.
 
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from miniet.common.commands import Etcdctl
 from miniet.compat.deprecated import warn
@@ -22,8 +22,6 @@ from miniet.memory.health import Health
 from miniet.memory.predict.prediction import Prediction
 from miniet.memory.process import ProcessMemory
 from miniet.releases import Release, release_of
-
-_Part = TypeVar("_Part")
 
 
 class NotKnownError(Exception):
@@ -153,7 +151,7 @@ class _KnownCounts:
         return getattr(self._capture.counts, name)
 
 
-def _known(part: _Part | None, name: str) -> _Part:
+def _known[Part](part: Part | None, name: str) -> Part:
     if part is None:
         raise NotKnownError(name)
     return part

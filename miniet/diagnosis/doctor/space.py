@@ -52,7 +52,7 @@ class Space:
     knows_quota: bool = True
 
     @classmethod
-    def of(cls, case: Case) -> "Space":
+    def of(cls, case: Case) -> Space:
         """Return a case's backends.
 
         Raises:
@@ -67,7 +67,7 @@ class Space:
         return cls(case, backends)
 
     @classmethod
-    def at_unknown_quota(cls, case: Case) -> "Space":
+    def at_unknown_quota(cls, case: Case) -> Space:
         """Return the examined backend, assuming that its size equals its quota."""
         whole = case.counts.backend_size_bytes
         is_read = case.knows("backend_in_use_bytes")

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import fields, replace
-from typing import Any, TypeVar
+from typing import Any
 
 from miniet.common.commands import flag_variable
 from miniet.common.units import MIB, size
@@ -29,7 +29,6 @@ from miniet.diagnosis.evidence.profiles.programs import EMBEDDERS
 from miniet.diagnosis.evidence.series import RESIDENT, gaps_between, join, time_of
 from miniet.memory.prefix_table import KUBERNETES
 
-_Record = TypeVar("_Record")
 _TRUST = (
     Kind.ENDPOINT, Kind.PROCESS, Kind.CAPTURE, Kind.METRICS, Kind.STATUS, Kind.HEAP,
     Kind.LOG, Kind.SETTINGS, Kind.DATA, Kind.NODE_LOG, Kind.ALARMS,
@@ -123,7 +122,7 @@ def _as_of_now(keys: KeyFacts, part: Evidence, parts: Sequence[Evidence]) -> Key
     return replace(keys, is_complete=False) if is_outgrown else keys
 
 
-def _overlay(records: Sequence[_Record]) -> _Record:
+def _overlay[Record](records: Sequence[Record]) -> Record:
     """Return the first record, with its empty fields filled from the others."""
     first: Any = records[0]
     values = {
@@ -132,7 +131,7 @@ def _overlay(records: Sequence[_Record]) -> _Record:
         for spec in fields(first)
         if (value := getattr(record, spec.name))
     }
-    result: _Record = replace(first, **values)
+    result: Record = replace(first, **values)
     return result
 
 

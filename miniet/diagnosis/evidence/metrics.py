@@ -52,7 +52,7 @@ class MetricSample:
         """Return the value of `label` in a metric's last series; empty if none."""
         return next(reversed(self.by_label(name, label)), "")
 
-    def is_same_process(self, other: "MetricSample") -> bool:
+    def is_same_process(self, other: MetricSample) -> bool:
         """Return False if the start times show a restart between two samples."""
         own, theirs = self.get(STARTED), other.get(STARTED)
         return own is None or theirs is None or abs(own - theirs) < START_JITTER_S

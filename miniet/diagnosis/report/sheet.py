@@ -31,7 +31,7 @@ class Sheet:
     note: str = ""
     """One or two sentences below the table."""
 
-    def without_empty_columns(self) -> "Sheet":
+    def without_empty_columns(self) -> Sheet:
         """Return the table without columns that are empty or 0 in all rows."""
         return self.with_columns(
             position
@@ -39,7 +39,7 @@ class Sheet:
             if not position or any(row[position] not in _NOTHING for row in self.rows)
         )
 
-    def with_columns(self, positions: Iterable[int]) -> "Sheet":
+    def with_columns(self, positions: Iterable[int]) -> Sheet:
         """Return the table with only the columns at `positions`."""
         kept = list(positions)
         return replace(
@@ -61,12 +61,12 @@ class Scale:
     """The thousands separator."""
 
     @classmethod
-    def of(cls, sizes: Iterable[int | None]) -> "Scale":
+    def of(cls, sizes: Iterable[int | None]) -> Scale:
         """Choose MiB, or KiB if the largest size is below 1 MiB."""
         largest = max((abs(size) for size in sizes if size is not None), default=0)
         return cls("MiB", MIB) if largest >= MIB else cls("KiB", KIB)
 
-    def whole(self) -> "Scale":
+    def whole(self) -> Scale:
         """Return the same unit without digits after the decimal point."""
         return replace(self, digits=0)
 

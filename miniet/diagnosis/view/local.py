@@ -39,7 +39,7 @@ class LocalServer(ThreadingTCPServer):
     allow_reuse_address = True
     daemon_threads = True
 
-    def __init__(self, handler: type["LocalHandler"], port: int) -> None:
+    def __init__(self, handler: type[LocalHandler], port: int) -> None:
         super().__init__(("127.0.0.1", port), handler)
         self.root = f"/{secrets.token_hex(16)}"
         self.url = f"http://127.0.0.1:{self.server_address[1]}{self.root}/"

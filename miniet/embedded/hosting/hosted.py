@@ -215,7 +215,7 @@ class HostedServer(AsyncServer):
             return False
         try:
             await asyncio.wait_for(self._driver.read_point(), timeout_s)
-        except (RequestError, TimeoutError):
+        except RequestError, TimeoutError:
             return False
         return True
 

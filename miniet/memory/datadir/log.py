@@ -85,7 +85,7 @@ class LogCounter:
         counts = self.counts
         try:
             segments = list_segments(self._directory)
-        except (WalMissingError, OSError):
+        except WalMissingError, OSError:
             return None
         counts.segment_count = len(segments)
         counts.disk_bytes = self._place.log_bytes()
@@ -202,7 +202,7 @@ def writes_of(data: bytes) -> Iterator[tuple[bytes, int]]:
     """Yield each key that an entry puts or deletes, and its size in the entry."""
     try:
         _, request, _ = decode(data)
-    except (ValueError, RequestError):
+    except ValueError, RequestError:
         return  # a request that miniet does not know
     if isinstance(request, PutRequest | DeleteRangeRequest | TxnRequest):
         yield from _writes_of(request)

@@ -150,6 +150,6 @@ def _exists(path: Path) -> bool:
     """Return whether a file exists; raise an error if access is denied."""
     try:
         os.stat(path)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
     return True

@@ -143,7 +143,7 @@ def _read(entry: Entry) -> tuple[str, str, list[_Write]]:
         if entry.data.startswith(_PUT_TAG):  # read without copying the value
             return _read_put(entry.data)
         request = decode(entry.data)[1]
-    except (ValueError, RequestError):
+    except ValueError, RequestError:
         return "unknown request", "", []
     words = re.findall("[A-Z][a-z]+", type(request).__name__)[:-1]
     kind = _KINDS.get(type(request)) or " ".join(words).lower()

@@ -12,7 +12,7 @@ class Band:
     likely: int
     high: int
 
-    def __add__(self, other: "Band") -> "Band":
+    def __add__(self, other: Band) -> Band:
         return Band(
             self.low + other.low, self.likely + other.likely, self.high + other.high
         )

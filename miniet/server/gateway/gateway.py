@@ -283,8 +283,8 @@ async def _stream(
 
 
 async def _from(
-    line: bytes, lines: AsyncGenerator[bytes, None], call: GatewayCall
-) -> AsyncGenerator[bytes, None]:
+    line: bytes, lines: AsyncGenerator[bytes], call: GatewayCall
+) -> AsyncGenerator[bytes]:
     """Yield `line`, then the remaining `lines`; an error becomes the last line."""
     async with aclosing(lines):
         try:
@@ -295,7 +295,7 @@ async def _from(
             yield _error_line(error.status)
 
 
-async def _next(lines: AsyncGenerator[bytes, None], call: GatewayCall) -> bytes:
+async def _next(lines: AsyncGenerator[bytes], call: GatewayCall) -> bytes:
     """Return the next line, or empty bytes at the end of the stream."""
     try:
         async with asyncio.timeout_at(call.deadline_s):
@@ -311,7 +311,7 @@ async def _lines(
     call: GatewayCall,
     request: Request,
     only: bytes | None,
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     """Yield a line of JSON for each response of a streaming method."""
     method = cast("StreamMethod[Any, Any]", calls.method)
     with _Counted(calls, call) as observer:

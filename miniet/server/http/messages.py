@@ -47,7 +47,7 @@ class Response:
     headers: added to the headers that every response has.
     """
 
-    body: bytes | AsyncGenerator[bytes, None]
+    body: bytes | AsyncGenerator[bytes]
     content_type: str = TEXT
     status: HTTPStatus = HTTPStatus.OK
     headers: tuple[tuple[str, str], ...] = ()

@@ -418,5 +418,5 @@ class ClusterMember(PeerAnswers):
                 return "", ""
             page = json.loads(body)
             return str(page["etcdserver"]), str(page["etcdcluster"])
-        except (OSError, TimeoutError, ValueError, KeyError, TypeError):
+        except OSError, TimeoutError, ValueError, KeyError, TypeError:
             return "", ""

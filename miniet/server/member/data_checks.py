@@ -151,7 +151,7 @@ class DataChecks:
                 found["compact_revision"],
                 found["header"]["revision"],
             )
-        except (OSError, ValueError, KeyError, TypeError, AttributeError):
+        except OSError, ValueError, KeyError, TypeError, AttributeError:
             return None
 
 

@@ -16,7 +16,7 @@ from asyncio.tasks import sleep
 from collections.abc import Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from miniet.auth import Identity
 from miniet.clock import monotonic, time
@@ -37,7 +37,6 @@ from miniet.server.rpc.recorders import Durations
 
 logger = get_logger(__name__)
 
-T = TypeVar("T")
 
 _LEASE_PERIOD_S: Final = 0.5
 _WATCH_PERIOD_S: Final = 0.1
@@ -244,7 +243,7 @@ class Driver:
         body: bytes,
         request: Request | None = None,
         identity: Identity | None = None,
-    ) -> "asyncio.Future[Any]":
+    ) -> asyncio.Future[Any]:
         """Put a request into the log; see `Engine.propose`.
 
         Returns:
@@ -260,7 +259,7 @@ class Driver:
         self._work.set()
         return future
 
-    def _settle_proposal(self, future: "asyncio.Future[Any]", outcome: object) -> None:
+    def _settle_proposal(self, future: asyncio.Future[Any], outcome: object) -> None:
         if not self._settled_count:
             # Count this request as pending until the next event loop iteration, because
             # its client may send another request as soon as it has the response.
@@ -272,13 +271,13 @@ class Driver:
         self._unanswered_count -= self._settled_count
         self._settled_count = 0
 
-    def read_point(self) -> "asyncio.Future[None]":
+    def read_point(self) -> asyncio.Future[None]:
         """Return a future that is done when all acknowledged writes are applied."""
         return self.call(self.engine.read)
 
     def call(
         self, request: Callable[[Callable[[Any], None]], None]
-    ) -> "asyncio.Future[Any]":
+    ) -> asyncio.Future[Any]:
         """Call a callback-based engine method, and return its result as a future."""
         future = self._loop.create_future()
         request(partial(settle, future))
@@ -296,7 +295,7 @@ class Driver:
 
     # ---- long work
 
-    async def read(
+    async def read[T](
         self, begin: Callable[[ReadTxn], Steps[T]], pacer: Pacer | None = None
     ) -> T:
         """Run a read in steps, at the current revision; a short read never waits.
@@ -317,7 +316,7 @@ class Driver:
                         return work.result
                     await self._wait_turn(pacer)
 
-    async def run(self, steps: Steps[T]) -> T:
+    async def run[T](self, steps: Steps[T]) -> T:
         """Run `steps`, yielding to the event loop in between; return the result.
 
         The steps must not change state, and must not depend on a fixed store revision.
@@ -716,7 +715,7 @@ class Driver:
         return is_more
 
 
-def _reporting(steps: Steps[None], done: "asyncio.Future[None]") -> Steps[None]:
+def _reporting(steps: Steps[None], done: asyncio.Future[None]) -> Steps[None]:
     """Run `steps`; pass errors to `done`, so that they do not stop the raft loop."""
     try:
         yield from steps
@@ -734,7 +733,7 @@ def _overlaps(ready: Ready) -> bool:
     return bool(committed and entries) and committed[-1].index >= entries[0].index
 
 
-def settle(future: "asyncio.Future[Any]", outcome: object) -> None:
+def settle(future: asyncio.Future[Any], outcome: object) -> None:
     """Set the outcome of a future; do nothing if it is already done or cancelled."""
     if future.done():
         return

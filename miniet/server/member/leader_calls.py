@@ -16,7 +16,7 @@ import asyncio
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from miniet.engine import Engine
 from miniet.engine.conf_changes import promotion_of_member
@@ -33,8 +33,6 @@ from miniet.pb import lease_pb2, rpc_pb2
 from miniet.server.member.driver import Driver
 from miniet.server.member.ports import NO_HEADERS, Answer, Network
 from miniet.server.rpc.pipelining import abandon
-
-Result = TypeVar("Result")
 
 _PAUSE_S: Final = 0.05
 
@@ -236,7 +234,9 @@ class LeaderCalls:
             raise _AskAgain
         return answer
 
-    async def _until_answered(self, ask: Callable[[], Awaitable[Result]]) -> Result:
+    async def _until_answered[Result](
+        self, ask: Callable[[], Awaitable[Result]]
+    ) -> Result:
         """Retry `ask` until it returns a result.
 
         Raises:
@@ -248,7 +248,7 @@ class LeaderCalls:
         while True:
             try:
                 return await ask()
-            except (_AskAgain, NotPrimaryError):
+            except _AskAgain, NotPrimaryError:
                 if loop.time() < until_s:
                     await sleep(_PAUSE_S)
                 elif self._engine.latest_leader_id:

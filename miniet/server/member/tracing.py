@@ -26,7 +26,7 @@ LATE_IMPORTS = (
 or they would count as the server's growth and slow down each tracemalloc snapshot."""
 
 _switching = Lock()
-_users: "set[TracingSwitch]" = set()
+_users: set[TracingSwitch] = set()
 """The servers that need tracing; empty if tracing is off or miniet did not start it."""
 
 

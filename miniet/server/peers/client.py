@@ -182,7 +182,7 @@ class Exchange(asyncio.Protocol):
             self.done.set_result(None)
 
 
-def _read_error(future: "asyncio.Future[Any]") -> None:
+def _read_error(future: asyncio.Future[Any]) -> None:
     if not future.cancelled():
         future.exception()
 
@@ -220,7 +220,7 @@ async def connect(
             )
     except ValueError as error:  # a peer may advertise any URL, even a malformed one
         raise OSError(f"cannot dial {url}: {error}") from error
-    except (asyncio.CancelledError, TimeoutError):
+    except asyncio.CancelledError, TimeoutError:
         # Close the connection here, because uvloop closes only the socket. If the
         # handshake has just finished, the TLS layer would otherwise write to the closed
         # socket and log a traceback.

@@ -56,7 +56,7 @@ async def ask_members(
             members = [
                 Member.from_json(json.dumps(each).encode()) for each in json.loads(body)
             ]
-        except (ValueError, TypeError, AttributeError):
+        except ValueError, TypeError, AttributeError:
             continue
         if members and cluster_id:
             existing = ExistingCluster(cluster_id, members)
@@ -77,7 +77,7 @@ async def ask_versions(
         try:
             versions: Any = json.loads(body)
             server, cluster = versions["etcdserver"], versions["etcdcluster"]
-        except (ValueError, TypeError, KeyError):
+        except ValueError, TypeError, KeyError:
             continue
         cluster = "" if cluster == "not_decided" else cluster
         return MemberVersions(server, cluster, rules_in(head.headers, str(server)))

@@ -231,9 +231,7 @@ class PeerNetwork:
         """Return whether `member_id` is a known peer."""
         return member_id in self._peers
 
-    def open_stream(
-        self, member_id: int, kind: StreamKind
-    ) -> AsyncGenerator[bytes, None]:
+    def open_stream(self, member_id: int, kind: StreamKind) -> AsyncGenerator[bytes]:
         """Open a stream to a peer, and return it as an HTTP response body."""
         return self._peers[member_id].open_stream(kind)
 

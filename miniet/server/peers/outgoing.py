@@ -27,7 +27,7 @@ class OutgoingStream:
     def __init__(
         self,
         writer: AppendWriter | MessageWriter,
-        ended: Callable[["OutgoingStream"], None],
+        ended: Callable[[OutgoingStream], None],
     ) -> None:
         self._writer = writer
         self._ended = ended
@@ -63,7 +63,7 @@ class OutgoingStream:
         self._is_closed = True
         self._changed.set()
 
-    async def frames(self) -> AsyncGenerator[bytes, None]:
+    async def frames(self) -> AsyncGenerator[bytes]:
         """Yield the response body, encoding each piece only when it can be sent."""
         try:
             while not self._is_closed:

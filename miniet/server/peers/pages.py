@@ -255,7 +255,7 @@ class PeerPages:
             return status, f"{text}\n".encode()
         try:
             revision = int(json.loads(request.body)["revision"])
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             return HTTPStatus.BAD_REQUEST, b"error unmarshalling request\n"
         return await self._member.hash_kv(revision)
 

@@ -83,7 +83,7 @@ class Peer:
         self._failures_total += not is_queued
         return is_queued
 
-    def open_stream(self, kind: StreamKind) -> AsyncGenerator[bytes, None]:
+    def open_stream(self, kind: StreamKind) -> AsyncGenerator[bytes]:
         """Open an outgoing stream, replacing any earlier one; return its body."""
         stream = OutgoingStream(_WRITERS[kind](), partial(self._lost, kind))
         earlier = self._outgoing.get(kind)

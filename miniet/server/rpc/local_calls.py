@@ -55,7 +55,7 @@ class LocalStream:
         self._has_news = asyncio.Event()
         self._all_taken = asyncio.Event()
 
-    async def responses(self) -> AsyncGenerator[bytes, None]:
+    async def responses(self) -> AsyncGenerator[bytes]:
         """Run the handler and yield its encoded responses.
 
         Close the generator to end the call: this cancels the handler and waits for it.
@@ -163,7 +163,7 @@ class LocalClient:
 
     async def stream(
         self, caller: Call, path: str, request: Message
-    ) -> AsyncGenerator[Any, None]:
+    ) -> AsyncGenerator[Any]:
         """Call a streaming method with one request; yield the response messages.
 
         Raises:

@@ -14,17 +14,12 @@ request by raising a `RequestError`; `rpc_errors` has its status and text.
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
-from typing import Any, ClassVar, Generic, Protocol, TypeVar
+from typing import Any, ClassVar, Protocol
 
 from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import Message
 
 from miniet.pb._pool import POOL, class_of
-
-Request = TypeVar("Request")
-Result = TypeVar("Result")
-Received = TypeVar("Received", covariant=True)
-Sent = TypeVar("Sent", contravariant=True)
 
 
 class Kind(Enum):
@@ -62,7 +57,7 @@ class Call(Protocol):
         ...
 
 
-class Stream(Call, Protocol[Received, Sent]):
+class Stream[Received, Sent](Call, Protocol):
     """A streaming call, as its handler sees it."""
 
     async def receive(self) -> Received | None:
@@ -91,7 +86,7 @@ class Stream(Call, Protocol[Received, Sent]):
 
 
 @dataclass(slots=True, frozen=True)
-class UnaryMethod(Generic[Request, Result]):
+class UnaryMethod[Request, Result]:
     """A method with one request and one response.
 
     parse: converts an encoded `request_type` to the handler's request, or raises
@@ -113,7 +108,7 @@ class UnaryMethod(Generic[Request, Result]):
 
 
 @dataclass(slots=True, frozen=True)
-class StreamMethod(Generic[Request, Result]):
+class StreamMethod[Request, Result]:
     """A streaming method, whose handler receives and sends the messages itself.
 
     kind: with SERVER_STREAM, the handler receives exactly one request.

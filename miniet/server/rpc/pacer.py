@@ -2,11 +2,8 @@
 
 import asyncio
 from asyncio.tasks import sleep
-from typing import TypeVar
 
 from miniet.common.steps import Steps, Work
-
-T = TypeVar("T")
 
 # Duration of `pause`. Simulation tests increase it, because their clock does not
 # advance while work runs.
@@ -33,7 +30,7 @@ class Pacer:
         async with self._turn:
             await pause()
 
-    async def run(self, steps: Steps[T]) -> T:
+    async def run[T](self, steps: Steps[T]) -> T:
         """Run `steps` to completion; the first step runs immediately."""
         work = Work(steps)
         while not work.step():

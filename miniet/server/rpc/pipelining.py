@@ -2,15 +2,12 @@
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from miniet.server.rpc.method import Stream
 
-Request = TypeVar("Request")
-Result = TypeVar("Result")
 
-
-async def respond_concurrently(
+async def respond_concurrently[Request, Result](
     stream: Stream[Request, Result],
     handle: Callable[[Request], Coroutine[Any, Any, Result]],
     count_max: int,
@@ -46,7 +43,7 @@ async def respond_concurrently(
             abandon(started.get_nowait())
 
 
-def abandon(task: "asyncio.Task[Any] | None") -> None:
+def abandon(task: asyncio.Task[Any] | None) -> None:
     """Cancel a task whose result is no longer needed."""
     if task is not None and not task.cancel() and not task.cancelled():
         task.exception()  # or asyncio logs "exception was never retrieved"

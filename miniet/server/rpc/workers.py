@@ -2,12 +2,9 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import TypeVar
-
-Result = TypeVar("Result")
 
 
-async def in_thread(work: Callable[[], Result]) -> Result:
+async def in_thread[Result](work: Callable[[], Result]) -> Result:
     """Run long work on a thread, which may access member data only via a `read_tx`.
 
     A cancelled caller still waits until the work ends, because the files that the
@@ -45,7 +42,7 @@ class Workers:
     def __init__(self, count_max: int) -> None:
         self._free = asyncio.Semaphore(count_max)
 
-    async def do(self, work: Callable[[], Result]) -> Result:
+    async def do[Result](self, work: Callable[[], Result]) -> Result:
         """Run `work` on a thread once a slot is free, and return its result."""
         async with self._free:
             return await in_thread(work)

@@ -168,7 +168,7 @@ class AuthService(Service):
 
     def _propose(
         self, call: Call, kind: AuthKind, request: Message
-    ) -> "asyncio.Future[Any]":
+    ) -> asyncio.Future[Any]:
         identity = self._callers.identity(call)
         if len(getattr(request, "name", "").encode()) > NAME_BYTES_MAX:
             # Every etcd member would crash when applying such a long name.

@@ -54,7 +54,7 @@ class Contest:
 
     async def changes(
         self, call: Call, key: bytes, start_revision: int, range_end: bytes = b""
-    ) -> AsyncGenerator[Any, None]:
+    ) -> AsyncGenerator[Any]:
         """Watch a key or a range; yield each WatchResponse that has events.
 
         Raises:

@@ -266,7 +266,7 @@ async def _detached(work: Coroutine[Any, Any, None]) -> None:
     task.result()
 
 
-def _retrieve_error(task: "Task[None]") -> None:
+def _retrieve_error(task: Task[None]) -> None:
     """Stop asyncio from logging an error, such as a shutdown, that no client awaits."""
     if not task.cancelled():
         task.exception()

@@ -1,7 +1,7 @@
 """`Service`: the base class of services, with the driver and response headers."""
 
 from collections.abc import Callable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from miniet.common.steps import Steps
 from miniet.engine.requests import TxnOp
@@ -21,10 +21,6 @@ class HasRevision(Protocol):
     def revision(self) -> int:
         """The main revision; 0 omits the revision from the header."""
         ...
-
-
-Result = TypeVar("Result", bound=HasRevision)
-Encoded = TypeVar("Encoded")
 
 
 class Service:
@@ -50,7 +46,7 @@ class Service:
             identity = self._callers.identity(call)
             self._engine.authorization.check_read(identity, operation)
 
-    async def _read(
+    async def _read[Result: HasRevision](
         self, call: Call, operation: TxnOp, begin: Callable[[ReadTxn], Steps[Result]]
     ) -> Result:
         """Run a read in steps, checking permissions against the state it reads.
@@ -81,7 +77,7 @@ class Service:
             raft_term=self._engine.term,
         )
 
-    def _with_header(
+    def _with_header[Encoded, Result: HasRevision](
         self, encode: Callable[[bytes, Result], Encoded]
     ) -> Callable[[Result], Encoded]:
         """Return a function that encodes a response: header first, then result."""

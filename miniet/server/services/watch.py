@@ -86,7 +86,7 @@ class WatchSource:
             self._driver.watch_turns.sendable.add(self.stream)
         self._wake()
 
-    def _on_prepared(self, task: "asyncio.Task[list[bytes]]") -> None:
+    def _on_prepared(self, task: asyncio.Task[list[bytes]]) -> None:
         if not task.cancelled():
             # Retrieve any exception, or asyncio logs it if the stream ends first.
             task.exception()

@@ -19,7 +19,6 @@ from typing import Any
 
 from miniet.server.errors import ConfigError
 
-_DER = 2  # _ssl.ENCODING_DER
 _FAILED = "client certificate authentication failed"
 
 
@@ -172,8 +171,4 @@ def _sent_certificates(connection: ssl.SSLObject) -> set[bytes]:
     own = connection.getpeercert(binary_form=True)
     if own is None:
         return set()
-    if hasattr(connection, "get_unverified_chain"):  # from Python 3.13 on
-        return {own, *connection.get_unverified_chain()}
-    inner: Any = connection._sslobj  # type: ignore[attr-defined]
-    chain = inner.get_unverified_chain() or ()
-    return {own, *(each.public_bytes(_DER) for each in chain)}
+    return {own, *connection.get_unverified_chain()}

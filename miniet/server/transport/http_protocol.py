@@ -325,7 +325,7 @@ class HttpProtocol(asyncio.Protocol):
     async def _send_stream(
         self,
         response: Response,
-        body: AsyncGenerator[bytes, None],
+        body: AsyncGenerator[bytes],
         received: ReceivedRequest,
     ) -> None:
         """Send a body while it is generated, no faster than the client reads.

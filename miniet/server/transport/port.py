@@ -253,7 +253,7 @@ class _Listener:
     def _accept(self) -> None:
         try:
             connection, client = self._socket.accept()
-        except (BlockingIOError, ConnectionAbortedError):  # the client disconnected
+        except BlockingIOError, ConnectionAbortedError:  # the client disconnected
             return
         except OSError as error:  # most likely no file descriptor is left
             logger.warning("failed to accept a connection error=%r", error)

@@ -158,12 +158,12 @@ class StreamCall(OpenCall):
             self._tell_error(self._failure or error)
         self._change(CallEvent.HANDLER_ENDED)
 
-    def _ended(self, task: "asyncio.Task[None]") -> None:
+    def _ended(self, task: asyncio.Task[None]) -> None:
         if self.state is not CallState.OVER:  # the handler never began
             self._tell_error(asyncio.CancelledError())
         self._over()
 
 
-def _wake(waiting: "asyncio.Future[None] | None") -> None:
+def _wake(waiting: asyncio.Future[None] | None) -> None:
     if waiting is not None and not waiting.done():
         waiting.set_result(None)

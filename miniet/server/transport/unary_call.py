@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Coroutine
-from typing import Any, Final
+from typing import Any
 
 from miniet.server.rpc.calls import MethodCalls
 from miniet.server.rpc.recorders import LARGE_RESPONSE_BYTES
@@ -14,12 +14,6 @@ from miniet.server.transport.open_call import (
     OpenCall,
 )
 from miniet.wire import CallStarted
-
-# Every call reads these, and CPython 3.11 finds a global ten times as fast as an enum's
-# member.
-_WAITING: Final = CallState.WAITING
-_REQUEST: Final = CallEvent.REQUEST
-_OK: Final = Code.OK
 
 
 class UnaryCall(OpenCall):
@@ -38,7 +32,7 @@ class UnaryCall(OpenCall):
     def __init__(
         self, client: CallerConnection, calls: MethodCalls, event: CallStarted
     ) -> None:
-        super().__init__(client, calls, event, _WAITING)
+        super().__init__(client, calls, event, CallState.WAITING)
         # The handler's coroutine; None before it starts and after it ends. Its frame
         # refers to this object, so keeping it would leave a reference cycle for the
         # garbage collector.
@@ -47,7 +41,7 @@ class UnaryCall(OpenCall):
         self._is_cancelled = False
 
     def put(self, message: bytes, is_last: bool) -> None:
-        if not self._change(_REQUEST):
+        if not self._change(CallEvent.REQUEST):
             return  # as in etcd, only the first request counts
         try:
             request = self._calls.parse(message, self._observer)
@@ -68,7 +62,7 @@ class UnaryCall(OpenCall):
             # The next step is already scheduled, and will raise the error.
             self._is_cancelled = True
 
-    def _step(self, waited: "asyncio.Future[Any] | None") -> None:
+    def _step(self, waited: asyncio.Future[Any] | None) -> None:
         """Run the handler until it waits again or ends."""
         # If the future failed, its error refers to this frame. Without `del`, the frame
         # would refer to the future: a reference cycle.
@@ -96,7 +90,7 @@ class UnaryCall(OpenCall):
             self._tell_error(error)
         self._over()
 
-    def _step_after(self, wait: "asyncio.Future[Any] | None") -> None:
+    def _step_after(self, wait: asyncio.Future[Any] | None) -> None:
         """Run the next step when `wait` is done; if None, in the next iteration."""
         if wait is None:
             self._client.loop.call_soon(self._step, None)
@@ -115,7 +109,7 @@ class UnaryCall(OpenCall):
             client.hold(self.stream_id, len(response))
         client.connection.respond(self.stream_id, response)
         client.flush_soon()
-        self._code = _OK
+        self._code = Code.OK
 
     def _fail(self, error: BaseException) -> None:
         self._handling = None

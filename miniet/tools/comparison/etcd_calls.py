@@ -9,7 +9,7 @@ from urllib.request import ProxyHandler, build_opener
 from google.protobuf.message import Message
 
 from miniet.client import SlowClient
-from miniet.client.calls import LONG_TIMEOUT_S, Event, Response
+from miniet.client.calls import LONG_TIMEOUT_S, Event
 from miniet.client.watch import WatchStream
 from miniet.clock import to_seconds
 from miniet.embedded.cluster.member import Member
@@ -41,7 +41,7 @@ class EtcdCalls(SlowClient):
         """The etcd process."""
         return self._member
 
-    def call(
+    def call[Response: Message](
         self,
         method: str,
         request: Message,

@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from threading import Thread
 from time import monotonic
-from typing import Any, TypeVar
+from typing import Any
 
 from google.protobuf.empty_pb2 import Empty
 from google.protobuf.message import Message
@@ -26,8 +26,6 @@ from miniet.memory.process import connection_count
 from miniet.pb import rpc_pb2 as pb
 from miniet.server.errors import StartError
 from miniet.tools.comparison.etcd_calls import EtcdCalls
-
-Result = TypeVar("Result")
 
 _READS = {"Range", "LeaseTimeToLive", "LeaseLeases", "Status", "Hash", "HashKV"}
 _TIMED_CODES = {"OK", "NOT_FOUND", "OUT_OF_RANGE"}
@@ -92,12 +90,12 @@ class Mirror:
             with suppress(queue.Empty):
                 return done.get(timeout=1)
 
-    def run(self, action: Callable[[EtcdCalls], Result]) -> Result | None:
+    def run[Result](self, action: Callable[[EtcdCalls], Result]) -> Result | None:
         """Wait, and then run an action on the second etcd; None if it has failed."""
         self.wait()
         return self._try(action)
 
-    def _try(self, action: Callable[[EtcdCalls], Result]) -> Result | None:
+    def _try[Result](self, action: Callable[[EtcdCalls], Result]) -> Result | None:
         if self.failure or self._second is None:
             return None
         try:

@@ -10,7 +10,6 @@ from typing import Any
 from google.protobuf.message import Message
 
 from miniet.client import ClientError
-from miniet.client.calls import Response
 from miniet.client.etcd import CALLS_IN_FLIGHT
 from miniet.client.watch import WatchStream
 from miniet.embedded.cluster.member import Member
@@ -40,7 +39,7 @@ class MirroredCalls(EtcdCalls):
         self._streams: list[WatchStream] = []
         self.request_count = 0
 
-    def call(
+    def call[Response: Message](
         self,
         method: str,
         request: Message,
@@ -61,7 +60,7 @@ class MirroredCalls(EtcdCalls):
             self.mirror.repeat(method, request, response, sent_s)
         return response
 
-    def _pipeline(
+    def _pipeline[Response: Message](
         self,
         method: str,
         requests: Iterable[Message],

@@ -7,7 +7,7 @@ import tracemalloc
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from miniet.common.callbacks import check_result
 from miniet.common.directories import TemporaryDirectory
@@ -46,10 +46,9 @@ and set the cluster version; the node has only the election."""
 _SUGGESTION = "pass node=False to run only on etcd, or use miniet.Server"
 
 Experiment = Callable[[Any], object]
-Reading = TypeVar("Reading", covariant=True)
 
 
-class _Meter(Protocol[Reading]):
+class _Meter[Reading](Protocol):
     def begin(self) -> None: ...
 
     def end(self) -> Reading: ...
@@ -58,7 +57,7 @@ class _Meter(Protocol[Reading]):
 
 
 @dataclass(slots=True)
-class _Run(Generic[Reading]):
+class _Run[Reading]:
     """The stages of the experiment on one side."""
 
     names: list[str] = field(default_factory=list)
@@ -293,7 +292,7 @@ def _run_on_node(
         return _run(experiment, node, NodeMeter(node), "the toy node")
 
 
-def _run(
+def _run[Reading](
     experiment: Experiment, member: object, meter: _Meter[Reading], side: str
 ) -> _Run[Reading]:
     run: _Run[Reading] = _Run()
@@ -340,7 +339,7 @@ def _paired(
     )
 
 
-def _stages(experiment: Experiment, member: object) -> Generator[object, None, None]:
+def _stages(experiment: Experiment, member: object) -> Generator[object]:
     result = experiment(member)
     check_result("experiment", result, may_yield=True)
     if inspect.isgenerator(result):

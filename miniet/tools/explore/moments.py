@@ -49,7 +49,7 @@ class Scene:
             [dict(each) for each in sandbox.put_clients],
         )
 
-    def has_requests_since(self, earlier: "Scene") -> bool:
+    def has_requests_since(self, earlier: Scene) -> bool:
         """Return whether any log has a client's entry that is newer than `earlier`."""
         known = max(each.log.last_index for each in earlier.members.values())
         return any(

@@ -103,7 +103,7 @@ class _Handler(LocalHandler):
             )
         try:
             return json.loads(self.rfile.read(int(length)))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise ActionError("an action must be a JSON object") from None
 
 

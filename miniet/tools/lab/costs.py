@@ -35,14 +35,14 @@ class Cost:
     is_too_small: bool = False
     """Whether `measured` was dropped because noise would dominate it."""
 
-    def without_noise(self) -> "Cost":
+    def without_noise(self) -> Cost:
         """Return the cost without `measured` if the growth is too small to measure."""
         larger = max(self.measured or 0, self.predicted or 0)
         if self.measured is None or larger >= MEASURED_BYTES_MIN:
             return self
         return replace(self, measured=None, is_too_small=True)
 
-    def per(self, count: int) -> "Cost":
+    def per(self, count: int) -> Cost:
         """Return the cost per item of `count` items."""
         count = max(count, 1)
         predicted, measured = (

@@ -30,7 +30,7 @@ class Need:
     backend_bytes: int = 0
     """The most that the workload adds to the backend of a running server."""
 
-    def times(self, members: int) -> "Need":
+    def times(self, members: int) -> Need:
         """Return the total need of `members` members, which all hold the same data."""
         return replace(
             self,

@@ -48,7 +48,7 @@ class Scenario(Protocol):
     def need(self, scale: float) -> Need:
         """Return the memory and disk that the scenario needs for each member."""
 
-    def run(self, lab: "Lab") -> None:
+    def run(self, lab: Lab) -> None:
         """Run the workload on each variant's server and capture each stage."""
 
     def explain(self, variants: Sequence[Variant]) -> Findings:

@@ -27,7 +27,7 @@ class Counts:
         """All that was asked of both servers."""
         return self.commands + self.readings
 
-    def add(self, other: "Counts") -> None:
+    def add(self, other: Counts) -> None:
         """Add another's."""
         self.sequences += other.sequences
         self.commands += other.commands

@@ -126,7 +126,7 @@ def run_script(
     return ""
 
 
-def scratch() -> "tempfile.TemporaryDirectory[str]":
+def scratch() -> tempfile.TemporaryDirectory[str]:
     """Make a directory in memory where there is one: what syncs cost is not wanted."""
     memory = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
     return tempfile.TemporaryDirectory(prefix="miniet-lockstep-", dir=memory)

@@ -82,7 +82,7 @@ class Node:
     def __str__(self) -> str:
         return f"{self.name} ({self.kind})"
 
-    def configure(self, peers: Sequence["Node"], state: str, *flags: str) -> None:
+    def configure(self, peers: Sequence[Node], state: str, *flags: str) -> None:
         """Set the flags of the next start.
 
         Args:

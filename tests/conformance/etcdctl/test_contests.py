@@ -27,7 +27,7 @@ def server(
 
 
 @contextmanager
-def started(server: Target, *command: str) -> Iterator["subprocess.Popen[str]"]:
+def started(server: Target, *command: str) -> Iterator[subprocess.Popen[str]]:
     assert ETCDCTL is not None
     client = subprocess.Popen(
         [ETCDCTL, f"--endpoints={server.endpoint}", *command],

@@ -87,7 +87,7 @@ def _serve(endpoint, pipe):
             try:
                 request()
                 count += 1
-            except (grpc.RpcError, OSError):
+            except grpc.RpcError, OSError:
                 failed_count += 1
             wait_s_max = max(wait_s_max, time.monotonic() - begun_s)
         return count, wait_s_max, failed_count

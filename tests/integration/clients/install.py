@@ -20,8 +20,6 @@ REQUIREMENTS = {
     "python-etcd3": ["etcd3==0.12.0", "protobuf==3.20.3", "trustme", "hypothesis"],
     "aetcd": ["aetcd==1.0.0"],
     "etcd3gw": ["etcd3gw==2.8.0"],
-    "etcetra": ["etcetra==0.1.19", "setuptools<81"],
-    "etcd-client-py": ["etcd-client-py==0.5.1"],
     "patroni": ["patroni[etcd3]==4.1.5", "psycopg[binary]", "hypothesis"],
     "patroni-4.0.6": ["patroni[etcd3]==4.0.6", "psycopg[binary]", "hypothesis"],
     "lowest": [each.replace(">=", "==") for each in DECLARED["dependencies"]],
@@ -80,10 +78,7 @@ def main() -> int | str:
         wheel = build_wheel(Path(directory))
         for name in names or REQUIREMENTS:
             try:
-                if name == "lowest" and sys.version_info >= (3, 12):
-                    result = "skipped; these versions have wheels only for Python 3.11"
-                else:
-                    result = check(name, wheel, Path(directory, name))
+                result = check(name, wheel, Path(directory, name))
             except subprocess.CalledProcessError as error:
                 status, result = 1, f"FAILED\n{error.output}"
             sys.stdout.write(f"{name}: {result}\n")

@@ -33,6 +33,7 @@ class PythonSuite:
         dependencies that it was written for.
     environment: variables that the tests read.
     added: files that the tests need and the source package lacks.
+    python: the interpreter, for a client that has no build for miniet's.
     """
 
     package: str
@@ -41,6 +42,7 @@ class PythonSuite:
     requirements: Sequence[str]
     environment: Mapping[str, str] = field(default_factory=dict)
     added: Mapping[str, str] = field(default_factory=dict)
+    python: str = sys.executable
 
     @property
     def title(self) -> str:
@@ -52,7 +54,7 @@ class PythonSuite:
         package = f"{self.package}=={self.version}"
         install_with(
             [
-                sys.executable,
+                self.python,
                 *(*PIP, "download", "--no-deps", "--no-binary", self.package),
                 package,
             ],
@@ -65,7 +67,9 @@ class PythonSuite:
             file = self._sources(directory) / name
             file.parent.mkdir(parents=True, exist_ok=True)
             file.write_text(text, "utf-8")
-        install_python(directory, [package, "pytest-timeout", *self.requirements])
+        install_python(
+            directory, [package, "pytest-timeout", *self.requirements], self.python
+        )
 
     def run(self, directory: Path, log: Path) -> Outcomes:
         """Run pytest in the package's environment and read its report."""
@@ -173,6 +177,7 @@ PYTHON_SUITES = {
         # grpcio-tools 1.62 needs pkg_resources, which later setuptools lack.
         ("pytest-asyncio", "setuptools<81"),
         added={"tests/conftest.py": _ETCETRA_CONFTEST},
+        python="python3.12",
     ),
     # Wraps Rust's etcd-client: another HTTP/2 than grpcio's.
     "etcd-client-py": PythonSuite(
@@ -184,6 +189,7 @@ PYTHON_SUITES = {
             "testcontainers/core/container.py": _NO_CONTAINER,
             "testcontainers/core/wait_strategies.py": _NO_CONTAINER,
         },
+        python="python3.12",
     ),
 }
 """By the name that the command line takes."""

@@ -98,13 +98,15 @@ def install_with(
         raise SuiteError(f"{command[0]} failed; its output ends:\n{end}")
 
 
-def install_python(directory: Path, requirements: Sequence[str | Path]) -> None:
+def install_python(
+    directory: Path, requirements: Sequence[str | Path], python: str = sys.executable
+) -> None:
     """Make a virtual environment for the suite alone, with these packages.
 
     Raises:
         SuiteError: a package cannot be had.
     """
-    install_with([sys.executable, "-m", "venv", "venv"], directory)
+    install_with([python, "-m", "venv", "venv"], directory)
     install_with([python_of(directory), *PIP, "install", *requirements], directory)
 
 

@@ -21,7 +21,7 @@ def long_grace_s(monkeypatch: pytest.MonkeyPatch) -> float:
     scope="module",
     params=[
         "thread",
-        pytest.param("process", marks=[pytest.mark.extended, pytest.mark.newest]),
+        pytest.param("process", marks=pytest.mark.extended),
     ],
 )
 def process(request):

@@ -18,7 +18,7 @@ from miniet.embedded.cluster.ports import free_ports
 
 
 @contextmanager
-def running(directory: Path, *flags: str) -> Iterator["subprocess.Popen[str]"]:
+def running(directory: Path, *flags: str) -> Iterator[subprocess.Popen[str]]:
     """Run the command with one member, on free ports that its directory names."""
     directory.mkdir()
     client, peer = free_ports(2)
@@ -41,7 +41,7 @@ def running(directory: Path, *flags: str) -> Iterator["subprocess.Popen[str]"]:
             process.terminate()
 
 
-def read_until(process: "subprocess.Popen[str]", pattern: str) -> list[str]:
+def read_until(process: subprocess.Popen[str], pattern: str) -> list[str]:
     """Read lines up to one that matches, and return what the groups have found."""
     assert process.stdout is not None
     seen = []

@@ -322,7 +322,7 @@ def test_curl_works_with_any_alpn_setting(files: Files) -> None:
             assert done.stdout == VERSIONS, done
 
 
-def run(command: list[str]) -> "subprocess.CompletedProcess[str]":
+def run(command: list[str]) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         command,
         env={**os.environ, "ETCDCTL_API": "3"},

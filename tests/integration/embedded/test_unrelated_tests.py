@@ -96,7 +96,6 @@ def test_pytest_plugin_does_not_change_the_process_state_under_any_mock(run):
         assert states(loaded)[mock] == expected, mock
 
 
-@pytest.mark.newest
 def test_importing_miniet_changes_no_process_wide_setting(run):
     source = """
 before = settings()

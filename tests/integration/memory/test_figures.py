@@ -5,7 +5,6 @@ import pytest
 from tests.integration.memory.histories import compare
 
 pytestmark = pytest.mark.traced
-ON_NEWEST = [pytest.mark.extended, pytest.mark.newest]
 
 
 @pytest.mark.timeout(600)
@@ -13,8 +12,8 @@ ON_NEWEST = [pytest.mark.extended, pytest.mark.newest]
     ("seed", "load_count", "is_exhausted"),
     [
         pytest.param(9, 2, False, marks=pytest.mark.extended),
-        pytest.param(11, 3, True, marks=ON_NEWEST),
-        pytest.param(20, 2, False, marks=ON_NEWEST),
+        pytest.param(11, 3, True, marks=pytest.mark.extended),
+        pytest.param(20, 2, False, marks=pytest.mark.extended),
         pytest.param(5, 8, False, marks=pytest.mark.extended),
         *(pytest.param(n, 8, n > 17, marks=pytest.mark.slow) for n in range(11, 21)),
     ],

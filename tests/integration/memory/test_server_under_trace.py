@@ -48,7 +48,7 @@ _COUNT_THREADS = """
 """
 
 
-def run(code: str, **variables: str) -> "subprocess.CompletedProcess[str]":
+def run(code: str, **variables: str) -> subprocess.CompletedProcess[str]:
     environment = {**os.environ, "PYTHONPATH": ".", INTERPRETED_VARIABLE: "1"}
     environment.pop("GRPC_ENABLE_FORK_SUPPORT", None)
     return subprocess.run(

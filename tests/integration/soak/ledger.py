@@ -25,7 +25,7 @@ class Change:
     create_revision: int = 0
 
     @classmethod
-    def of(cls, event: Any) -> "Change":
+    def of(cls, event: Any) -> Change:
         """Read an `mvccpb.Event`."""
         pair = event.kv
         if event.type == event.DELETE:
@@ -159,7 +159,7 @@ class Ledger:
 
     # The followers
 
-    def follow(self, key: bytes, range_end: bytes, start: int) -> "Cursor":
+    def follow(self, key: bytes, range_end: bytes, start: int) -> Cursor:
         """Begin to check a watcher of [key, range_end) from `start` on."""
         with self._lock:
             cursor = Cursor(self, key, range_end, max(start, self._pruned_to))
@@ -173,7 +173,7 @@ class Ledger:
                 lambda: self.revision >= revision, WAIT_SECONDS_MAX
             )
 
-    def changes_of(self, cursor: "Cursor", until: int) -> list[tuple[int, Change]]:
+    def changes_of(self, cursor: Cursor, until: int) -> list[tuple[int, Change]]:
         """What a watcher must be told of the revisions it has not had, to `until`."""
         with self._lock:
             return [

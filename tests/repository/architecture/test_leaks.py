@@ -39,7 +39,7 @@ def definitions():
             is_code = inspect.isclass(value) or inspect.isfunction(value)
             if is_code and value.__module__ == found.name:
                 yield value
-                members = vars(value).values() if inspect.isclass(value) else ()
+                members = list(vars(value).values()) if inspect.isclass(value) else ()
                 yield from (getattr(each, "__func__", each) for each in members)
 
 

@@ -93,7 +93,7 @@ def lost_names(names):
     for name, members in names.items():
         try:
             owner = pkgutil.resolve_name(name)
-        except (ImportError, AttributeError):
+        except ImportError, AttributeError:
             yield f"{name} is missing"
             continue
         for member in members.split():
@@ -134,7 +134,7 @@ def _parse(signature):
 def _signature(function):
     try:
         parameters = inspect.signature(function).parameters.values()
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return None
     if inspect.isclass(function) and dataclasses.is_dataclass(function):
         parameters = _declared(function, parameters)

@@ -26,7 +26,6 @@ def states(request, tmp_path, monkeypatch):
     """Unpack a release's files into the working directory; return what they held."""
     monkeypatch.chdir(tmp_path)
     with tarfile.open(RELEASES / request.param / "data.tar.xz") as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # 3.11.4+
         archive.extractall()
     return json.loads(Path("states.json").read_text())
 

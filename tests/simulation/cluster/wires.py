@@ -80,7 +80,7 @@ class Wires:
         """Choose how long something is on its way."""
         return self.random.uniform(0.000_05, self.late_s)
 
-    def reaches(self, sender: int, receiver: int) -> "Port | None":
+    def reaches(self, sender: int, receiver: int) -> Port | None:
         """Return the receiver's port if something sent now arrives."""
         port = self.ports.get(receiver)
         is_up = port is not None and port.is_open
@@ -115,7 +115,7 @@ class Wires:
                 self.delay_s(), self._arrive, message.sender, message.to, data
             )
 
-    def _hold_to_rules(self, sender: "Port", message: Message) -> None:
+    def _hold_to_rules(self, sender: Port, message: Message) -> None:
         """A term has one leader, and each member votes for one candidate in it."""
         kind, term = message.type, message.term
         if kind in _FROM_LEADERS:
@@ -292,5 +292,5 @@ class Port:
 async def _answer(handler: Any, request: Request) -> Response | None:
     try:
         return cast(Response, await handler(request))
-    except (DataError, PowerLost, RequestError):
+    except DataError, PowerLost, RequestError:
         return None  # the member is about to end

@@ -17,7 +17,7 @@ class AuthRig:
         self.store.restore()
         self.access = Access(self.store)
 
-    def enabled(self) -> "AuthRig":
+    def enabled(self) -> AuthRig:
         """Switch authentication on, with the user that it needs."""
         self.store.add_user("root", b"hash", False)
         self.store.grant_role("root", "root")

@@ -45,7 +45,7 @@ for line in sys.stdin:
 """
 
 
-def hold(child: "subprocess.Popen[bytes]", size_bytes: int) -> ProcessMemory:
+def hold(child: subprocess.Popen[bytes], size_bytes: int) -> ProcessMemory:
     """Let the child keep so many bytes in place of the last; return its memory."""
     assert child.stdin is not None
     assert child.stdout is not None
@@ -67,7 +67,7 @@ def child() -> Iterator[subprocess.Popen[bytes]]:
 
 
 def test_allocation_increases_resident_and_anonymous_bytes(
-    child: "subprocess.Popen[bytes]",
+    child: subprocess.Popen[bytes],
 ) -> None:
     before, now = hold(child, 0), hold(child, 64 * MIB)
     grown = pytest.approx(64 * MIB, abs=MIB)
@@ -86,7 +86,7 @@ def test_resident_bytes_equal_anonymous_plus_file_bytes() -> None:
     assert 0 < now.proportional_bytes <= now.resident_bytes
 
 
-def test_another_process_is_read_by_its_id(child: "subprocess.Popen[bytes]") -> None:
+def test_another_process_is_read_by_its_id(child: subprocess.Popen[bytes]) -> None:
     found = read_process(child.pid)
     assert found.resident_bytes > 64 * MIB
     assert found.resident_bytes < 128 * MIB
@@ -123,7 +123,7 @@ def test_mapped_bytes_is_none_for_an_unmapped_file(tmp_path: Path) -> None:
     assert read_process(mapped_path=tmp_path / "other").mapped_bytes is None
 
 
-def test_the_peak_stays_until_it_is_reset(child: "subprocess.Popen[bytes]") -> None:
+def test_the_peak_stays_until_it_is_reset(child: subprocess.Popen[bytes]) -> None:
     spiked = read_process(child.pid).resident_bytes
     peak = hold(child, 0).peak_resident_bytes
     assert peak is not None
@@ -215,7 +215,7 @@ def test_totals_come_from_smaps_rollup_unless_it_is_empty(rollup, mib):
 
 
 def test_rss_is_read_from_ps_when_proc_is_missing(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, child: "subprocess.Popen[bytes]"
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, child: subprocess.Popen[bytes]
 ) -> None:
     monkeypatch.setattr(process, "_PROC", tmp_path)
     found = read_process(child.pid)

@@ -17,7 +17,6 @@ def version(module: Path) -> str:
 
 
 def test_generated_modules_are_up_to_date_with_the_protos(tmp_path: Path) -> None:
-    pytest.importorskip("grpc_tools", reason="grpcio-tools is not installed")
     generate = runpy.run_path(str(ROOT / "protos" / "generate.py"))["generate"]
     written: list[Path] = generate(tmp_path)
     kept = ROOT / "miniet" / "pb"

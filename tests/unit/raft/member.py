@@ -108,7 +108,7 @@ class Member:
             assert len(done) < 100, "a Ready comes again and again"
         return done
 
-    def elect(self) -> "Member":
+    def elect(self) -> Member:
         """Become leader and commit the first entry of the term."""
         self.settle()
         self.node.campaign()

@@ -19,7 +19,7 @@ class Resuming(threading.Thread):
         while not self.done.wait(0.002):
             try:
                 self.follow()
-            except (ClientError, ValueError):  # the latter from a closed channel
+            except ClientError, ValueError:  # the latter from a closed channel
                 self.on_disconnection()
 
     def follow(self):

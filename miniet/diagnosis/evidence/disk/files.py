@@ -171,10 +171,10 @@ class _File:
     stated_bytes: int = 0
     """Unpacked size of a zip or tar entry, which is known before it is read."""
 
-    def unpacked(self) -> "_File":
+    def unpacked(self) -> _File:
         return replace(self, path=None, depth=self.depth + 1)
 
-    def entry(self, name: str, packed_bytes: int = 0, stated_bytes: int = 0) -> "_File":
+    def entry(self, name: str, packed_bytes: int = 0, stated_bytes: int = 0) -> _File:
         return _File(
             f"{self.name}/{name.removeprefix('./')}",
             self.meter,
@@ -457,7 +457,7 @@ def _text(
         return documents.read_container_log(text, at.name)
     try:
         return documents.read_text(text, at.name, is_named=at.is_named)
-    except (ValueError, documents.TooLargeError):
+    except ValueError, documents.TooLargeError:
         # A log that was rotated in place starts with zero bytes, so such files are
         # tried as text. If parsing fails, treat the file as unsupported rather than
         # invalid.

@@ -125,7 +125,7 @@ def read_lease_ids(backend: Path) -> list[int] | None:
             pairs = file.pairs(LEASE_BUCKET)
             ids = [int.from_bytes(key, "big", signed=True) for key, _ in pairs]
             return None if file.damage_count else ids
-    except (OSError, ValueError, MinietError):
+    except OSError, ValueError, MinietError:
         return None
 
 
@@ -148,7 +148,7 @@ def read_keys(backend: Path, options: Options) -> KeyFacts | None:
             for revision, record in file.pairs(KEY_BUCKET):
                 counter.add(revision, record)
             return tally.facts(is_complete=not file.damage_count, unseen=_LOG_COUNTS)
-    except (OSError, ValueError, MinietError):
+    except OSError, ValueError, MinietError:
         return None
 
 
@@ -181,7 +181,7 @@ def read_wal(directory: Path, snapshots: Path, first_index: int) -> WalFacts | N
         replay_bytes = (
             sum(entry_sizes(directory, saved)) if oldest <= saved < after else 0
         )
-    except (OSError, MinietError):
+    except OSError, MinietError:
         return None
     sizes.reverse()
     writes = [n for n, counts in enumerate(reversed(is_write)) if counts]

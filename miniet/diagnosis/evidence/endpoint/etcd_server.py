@@ -133,7 +133,7 @@ def _settings(process: EtcdProcess | None, pages: Pages, metrics: Metrics) -> Se
         return process.settings()
     try:
         path, *words = json.loads(pages.read("/debug/vars") or "{}")["cmdline"]
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         path, words = "", []
     settings = Settings.read(words, None, lambda _: None)
     given = go_integer(settings.values.get("quota-backend-bytes", ""))

@@ -115,7 +115,7 @@ def log_on_disk(
         )
         start = rule.start(began_at, max(snapshots, default=0), applied)
         return start, entry_sizes(wal, start.first_index - 1)
-    except (OSError, MinietError):
+    except OSError, MinietError:
         return None
 
 

@@ -231,7 +231,7 @@ def _decode(lines: Iterable[str]) -> Iterator[tuple[Record | None, int]]:
                     pass  # the header, or a record of a newer miniet
                 case _:
                     yield None, 0
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             yield None, 0
 
 

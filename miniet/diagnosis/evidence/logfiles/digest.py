@@ -163,7 +163,7 @@ def read_log(lines: Iterable[str], name: str) -> list[Evidence]:
         stream = streams.get(label) or _Stream(name, label, kills)
         try:
             stream.add(line)
-        except (ValueError, TypeError, AttributeError, ArithmeticError, RecursionError):
+        except ValueError, TypeError, AttributeError, ArithmeticError, RecursionError:
             stream.invalid_count += line.startswith("{") or "caller" in line
         if label not in streams and (stream.line_count or not label):
             streams[label] = stream

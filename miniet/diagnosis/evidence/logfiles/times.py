@@ -50,7 +50,7 @@ def without_year(stamp: str | float) -> str:
 def _nearest(found: re.Match[str], near_s: float) -> float | None:
     try:
         year = datetime.fromtimestamp(near_s, UTC).year
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return None
     times = filter(None, (_in_year(found, year + n) for n in (-1, 0, 1)))
     return min(times, key=lambda time_s: abs(time_s - near_s), default=None)

@@ -75,7 +75,7 @@ def parse_host_copy(text: str, name: str) -> list[Evidence]:
         ) from error
 
 
-def _part(node: "_CopiedNode", name: str) -> Evidence:
+def _part(node: _CopiedNode, name: str) -> Evidence:
     process = EtcdProcess.read(int(node.fact("pid")), node)
     settings, variables = process.settings(), process.variables or {}
     memory = parse_process(

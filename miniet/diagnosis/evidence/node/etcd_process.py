@@ -281,7 +281,7 @@ def _etcds(started_s: float | None) -> Iterator[EtcdProcess]:
             continue
         try:
             process = EtcdProcess.read(pid)
-        except (OSError, ClientError):
+        except OSError, ClientError:
             continue
         if "etcd" in process.program or process.backend_path:
             yield process

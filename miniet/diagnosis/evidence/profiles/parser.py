@@ -210,7 +210,7 @@ def parse_binary(data: bytes, origin: str = "") -> HeapProfile | None:
                 time_s=sum(profile[9]) / 1e9 or None,
                 stacks=_stacks(_binary_rows(profile, strings, columns)),
             )
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         return None
     if types:
         raise ValueError(f"this is a {types[-1]} profile; fetch /debug/pprof/heap")

@@ -71,7 +71,7 @@ class Cache(threading.Thread):
                 self.watch()
             except RevisionCompactedError as error:
                 self.revision = error.compacted_revision - 1 if self.skips else 0
-            except (ConnectionFailedError, grpc.RpcError):
+            except ConnectionFailedError, grpc.RpcError:
                 pass
 
     def load(self):

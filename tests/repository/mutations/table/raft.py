@@ -38,7 +38,7 @@ MUTATIONS = (
     _raft(
         name="raft/commit-before-durable",
         breaks="an entry is committed before it is on the disk",
-        old="        self.send(Message(_APP_RESP, self.id, index=index))\n",
+        old="        self.send(Message(MessageType.APP_RESP, self.id, index=index))\n",
         new="        self.log.commit_to(index)\n",
     ),
     _raft(

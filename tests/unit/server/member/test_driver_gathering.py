@@ -32,7 +32,7 @@ def test_requests_that_follow_each_other_closely_share_a_write(
 
             log.flush = count  # type: ignore[method-assign]
 
-            def put() -> "asyncio.Task[object]":
+            def put() -> asyncio.Task[object]:
                 return asyncio.ensure_future(driver.propose(RequestKind.PUT, PUT))
 
             puts = [put(), put()]

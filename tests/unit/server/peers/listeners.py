@@ -38,7 +38,7 @@ class Listener(RaftMember):
 @asynccontextmanager
 async def pair(
     directory: Path, tls: PeerTls | None = None
-) -> AsyncGenerator[tuple[Listener, Listener], None]:
+) -> AsyncGenerator[tuple[Listener, Listener]]:
     """Connect members 1 and 2; each has a directory for snapshots."""
     scheme = "http" if tls is None else "https"
     members = []

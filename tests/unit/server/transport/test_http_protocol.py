@@ -317,7 +317,7 @@ class Counting:
     async def __call__(self, request: Request) -> Response:
         return Response(self._chunks())
 
-    async def _chunks(self) -> AsyncGenerator[bytes, None]:
+    async def _chunks(self) -> AsyncGenerator[bytes]:
         try:
             for self.made in (1, 2, 3):
                 if self.made == 3:

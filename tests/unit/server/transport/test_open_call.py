@@ -464,7 +464,7 @@ def test_handler_exception_fails_only_its_own_call(
     ],
 )
 def test_client_disconnect_cancels_the_handler_once(
-    settle: Callable[["asyncio.Future[bytes]"], None],
+    settle: Callable[[asyncio.Future[bytes]], None],
 ) -> None:
     async def test() -> None:
         loop = asyncio.get_running_loop()
@@ -538,7 +538,7 @@ def test_finished_call_leaves_no_reference_cycles(refused: bool) -> None:
     async def test() -> None:
         loop = asyncio.get_running_loop()
 
-        def wait() -> "asyncio.Future[bytes]":
+        def wait() -> asyncio.Future[bytes]:
             future: asyncio.Future[bytes] = loop.create_future()
             loop.call_soon(settle, future, StoppedError() if refused else b"")
             return future
