@@ -66,18 +66,20 @@ def save_layout(
 ) -> None:
     """Save the members' names and ports, unless they are already saved.
 
-    With `is_foreign`, also record that no `Cluster` created the members' data.
+    Also record whether the members' data is foreign, that is, no `Cluster` created it.
     """
     if is_foreign:
         (directory / _FOREIGN_FILE).touch()
+    else:
+        (directory / _FOREIGN_FILE).unlink(missing_ok=True)
     if not (file := directory / _PORTS_FILE).exists():
         file.write_text(json.dumps([asdict(each) for each in addresses], indent=1))
 
 
 def has_foreign_data(directory: Path, addresses: Sequence[Address]) -> bool:
     """Return whether a member has data that no `Cluster` created."""
-    if (directory / _PORTS_FILE).exists():
-        return (directory / _FOREIGN_FILE).exists()
+    if (directory / _PORTS_FILE).exists() and not (directory / _FOREIGN_FILE).exists():
+        return False
     return any((directory / each.name / "member").exists() for each in addresses)
 
 

@@ -184,3 +184,13 @@ def test_cluster_converts_other_data_only_on_request(etcd, tmp_path):
         assert cluster.dump() == {"k": "v"}
     with miniet.Cluster(1, tmp_path) as cluster:
         assert cluster.endpoints == endpoints
+
+
+def test_cluster_owns_the_data_that_replaces_deleted_data(etcd, tmp_path):
+    with miniet.Cluster(1, tmp_path, command=program("etcd", "3.6")):
+        pass
+    shutil.rmtree(etcd.data_dir)
+    with miniet.Cluster(1, tmp_path, command=program("etcd", "3.6")) as cluster:
+        cluster.load({"new": "v"})
+    with miniet.Cluster(1, tmp_path) as cluster:
+        assert cluster.dump() == {"new": "v"}
