@@ -12,8 +12,9 @@
 #
 # tests/checks.mk lists the longer checks, and tests/compiled.mk those of the compiled build.
 
+IS_SUPPORTED := import sys; sys.exit(sys.version_info < (3, 15))
 PYTHON ?= $(shell for python in python3 python3.15; do \
-	"$$python" -c 'import sys; sys.exit(sys.version_info < (3, 15))' 2>/dev/null \
+	"$$python" -c '$(IS_SUPPORTED)' 2>/dev/null \
 	&& echo "$$python" && break; done)
 
 # Container images often set this. Each of the processes that tests and the demo start
@@ -26,6 +27,7 @@ BIN := .venv/bin
 PIP_ENVIRONMENT := PIP_COMPILE=0 PIP_QUIET=1 PIP_DISABLE_PIP_VERSION_CHECK=1 \
 	PYTHONWARNINGS='ignore:Editable installation'
 PIP := $(PIP_ENVIRONMENT) $(BIN)/python -m pip install
+VENV := .venv/.python-3.15
 RUNNABLE := .venv/.runnable
 INSTALLED := .venv/.installed
 
@@ -81,17 +83,20 @@ docs: $(INSTALLED)
 protos: $(INSTALLED)
 	$(BIN)/python protos/generate.py
 
-$(BIN)/pip:
+# Replace a .venv that an older Python created.
+$(VENV):
 	@test -n "$(PYTHON)" || { echo "miniet needs Python 3.15 or later" >&2; exit 1; }
 	@echo "creating .venv"
-	@"$(PYTHON)" -m venv .venv
+	@$(BIN)/python -c 'import pip; $(IS_SUPPORTED)' 2>/dev/null || \
+		"$(PYTHON)" -m venv --clear .venv
+	@touch $@
 
-$(RUNNABLE): pyproject.toml | $(BIN)/pip
+$(RUNNABLE): pyproject.toml | $(VENV)
 	@echo "installing miniet into .venv"
 	@$(PIP) --editable '.[examples]'
 	@touch $@
 
-$(INSTALLED): pyproject.toml | $(BIN)/pip
+$(INSTALLED): pyproject.toml | $(VENV)
 	@echo "installing miniet and the development tools into .venv"
 	@$(PIP) --editable '.[examples,dev]'
 	@touch $(RUNNABLE) $@

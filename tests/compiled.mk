@@ -64,7 +64,7 @@ compiler:
 
 $(WHEELS)/built: setup.py pyproject.toml $(shell find miniet -type f ! -name '*.pyc') | compiler
 	@echo "compiling with $(PYTHON); this takes several minutes"
-	@"$(PYTHON)" -m venv .venv-compiled
+	@"$(PYTHON)" -m venv --clear .venv-compiled
 	@rm -rf $(COMPILED_SOURCE) $(WHEELS)
 	@mkdir $(COMPILED_SOURCE)
 	@$(COPY_SOURCE) $(COMPILED_SOURCE)
