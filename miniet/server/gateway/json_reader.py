@@ -129,7 +129,8 @@ def _prepare(
 
     A txn's lists are truncated to `txn_ops_max` + 1 items, because `json_format` is
     slow and the txn will be rejected anyway. Base64 is validated and its line breaks
-    are removed, because `json_format` would accept any text as base64.
+    are removed, because `json_format` would accept any text as base64. It is then made
+    URL-safe, because `json_format` decodes the standard alphabet only with a warning.
 
     Raises:
         ParseError: the value of a `bytes` field is not base64.
@@ -149,9 +150,10 @@ def _prepare(
             for each in parts:
                 _prepare(each, field.message_type, is_protojson, txn_ops_max)
         elif field.type == FieldDescriptor.TYPE_BYTES and isinstance(value, str):
-            document[name] = _base64_digits(value, is_protojson)
-            if document[name] is None:
+            digits = _base64_digits(value, is_protojson)
+            if digits is None:
                 raise ParseError(f"invalid value for bytes field {name}")
+            document[name] = digits.replace("+", "-").replace("/", "_")
 
 
 def _base64_digits(text: str, is_protojson: bool) -> str | None:

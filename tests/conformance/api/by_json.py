@@ -1,6 +1,7 @@
 """Calls through the JSON gateway, with requests and answers as messages."""
 
 import json
+import warnings
 from http.client import HTTPConnection
 from typing import Any
 
@@ -36,6 +37,8 @@ class Gateway:
         with self._connection.getresponse() as reply:
             told = reply.read()
         if reply.status == 200:
-            return json_format.Parse(told, response_class(name)())
+            # protobuf decodes standard base64 as if it were URL-safe, and Python warns.
+            with warnings.catch_warnings(action="ignore", category=FutureWarning):
+                return json_format.Parse(told, response_class(name)())
         error = json.loads(told)
         return Refusal(Code(error["code"]).name, error["message"])

@@ -91,3 +91,10 @@ def test_conversion_in_steps_gives_the_same_json(message):
     with small_steps(1), patch.object(json_writer, "_BYTES_PER_ITEM", 1):
         text = finish(json_steps(type(message), message.SerializeToString()))
     assert text.decode() == to_json(message)
+
+
+@pytest.mark.parametrize("key", ["+/+/", "-_-_"])
+def test_nested_bytes_may_use_either_base64_alphabet(key):
+    body = json.dumps({"success": [{"request_put": {"key": key}}]}).encode()
+    txn = rpc_pb2.TxnRequest.FromString(read_first(body, rpc_pb2.TxnRequest))
+    assert txn.success[0].request_put.key == b"\xfb\xff\xbf"
