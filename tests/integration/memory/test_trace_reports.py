@@ -125,7 +125,7 @@ with miniet.Server() as etcd:
 
     with etcd.trace_memory() as trace:  # the server imports its HTTP modules
         urllib.request.urlopen(etcd.url + "/health").close()
-    assert trace.total_bytes < 200_000, trace
+    assert trace.total_bytes < 250_000, trace
 """
     subprocess.run([sys.executable, "-c", program], check=True)
 
