@@ -40,16 +40,19 @@ translate: $(INSTALLED)
 			runpy.run_path("setup.py")'
 
 # Copy the tests into a tree that has the compiled package in place of the sources, so
-# that their subprocesses import it too.
+# that their subprocesses import it too. mypyc's shared library must be beside the
+# package, because it derives the modules' paths from its own.
 test-compiled: $(COMPILED)
 	@rm -rf $(COMPILED_TREE)
 	@mkdir $(COMPILED_TREE)
 	@cp -Rp tests benchmarks docs protos \
 		Makefile README.md pyproject.toml setup.py $(COMPILED_TREE)
-	@cd $(COMPILED_TREE) && ln -s ../lib/python*/site-packages/miniet . && \
-		../bin/$(PYTEST) --compiled -m 'not (slow or etcd or traced or patching)' \
+	@cd $(COMPILED_TREE) && \
+		ln -s ../lib/python*/site-packages/miniet ../lib/python*/site-packages/*__mypyc.* . && \
+		"$(CURDIR)"/.venv-compiled/bin/$(PYTEST) --compiled -m 'not (slow or etcd or traced or patching)' \
 			$(COMPILED_SUITES) $(PYTEST_ARGS)
-	@cd $(COMPILED_TREE) && ../bin/python -m tests.repository.docs.readme
+	@cd $(COMPILED_TREE) && \
+		"$(CURDIR)"/.venv-compiled/bin/python -m tests.repository.docs.readme
 
 bench-large: $(COMPILED)
 	@.venv-compiled/bin/python benchmarks/large_store.py $(ARGS)
