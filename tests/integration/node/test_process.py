@@ -208,7 +208,11 @@ def test_running_out_of_address_space_or_descriptors_is_not_blamed_on_the_disk(r
                 node.close()
             return str(error.value)
 
-        assert "ulimit -v" in error_under(resource.RLIMIT_AS, 1 << 30)
+        # Leave room for small allocations, but not for the backend's smallest map.
+        ToyNode().close()
+        with open("/proc/self/statm") as statm:
+            mapped = int(statm.read().split()[0]) * resource.getpagesize()
+        assert "ulimit -v" in error_under(resource.RLIMIT_AS, mapped + (8 << 20))
         # Without descriptors, a node cannot even remove its directory.
         with tempfile.TemporaryDirectory() as tempfile.tempdir:
             for limit in range(20, 28):  # each of a node's descriptors fails once
