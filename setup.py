@@ -68,6 +68,18 @@ _OPTIONS = (
 )
 
 
+def _throw_with_one_argument(runtime: Path) -> None:
+    """Correct the build's copy of mypyc's runtime, which calls a deprecated `throw`.
+
+    If warnings are errors, that call makes every cancelled `await` fail.
+    """
+    source = runtime.read_text(encoding="utf-8")
+    corrected = source.replace(
+        "(_m, type, value, traceback, NULL)", "(_m, value, NULL)"
+    )
+    runtime.write_text(corrected, encoding="utf-8")
+
+
 def _compiled() -> dict[str, object]:
     try:
         from mypyc.build import mypycify
@@ -84,6 +96,7 @@ def _compiled() -> dict[str, object]:
         debug_level="0",
         multi_file=True,
     )
+    _throw_with_one_argument(Path("build/misc_ops.c"))
     return {"ext_modules": extensions}
 
 

@@ -47,3 +47,11 @@ def test_miniet_started_by_the_trace_command_still_uses_its_compiled_build():
     printed = subprocess.check_output([*trace, "--", *miniet, "--version"], text=True)
     assert "(compiled)" in printed
     assert "Python heap" in printed
+
+
+def test_compiled_server_stops_cleanly_if_warnings_are_errors():
+    program = "import miniet\nwith miniet.Server(): pass"
+    ran = subprocess.run(
+        [sys.executable, "-W", "error", "-c", program], capture_output=True, text=True
+    )
+    assert (ran.returncode, ran.stderr) == (0, "")
