@@ -5,13 +5,13 @@ import gc
 import threading
 import tracemalloc
 from asyncio.tasks import sleep
-from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Iterator, Mapping, Sequence
 from concurrent import futures
 from contextlib import (
     AbstractAsyncContextManager,
-    AbstractContextManager,
     ExitStack,
     asynccontextmanager,
+    contextmanager,
     suppress,
 )
 from contextvars import ContextVar
@@ -185,11 +185,11 @@ class AsyncServer(MemberServer):
 
     async def advance(self, seconds: float | timedelta) -> None:
         """Move the clock forward and run what is due; see `Server.advance`."""
-        self._check_running()
-        seconds = to_seconds(seconds)
-        await time_travel.advance(
-            self._driver, self._movable_clock, seconds, is_held=self._is_held
-        )
+        with self._while_running():
+            seconds = to_seconds(seconds)
+            await time_travel.advance(
+                self._driver, self._movable_clock, seconds, is_held=self._is_held
+            )
         self._commit_due(seconds)
 
     def _lease_time_s(self) -> float:
@@ -214,8 +214,8 @@ class AsyncServer(MemberServer):
     async def dump(self, prefix: bytes) -> dict[bytes, bytes]: ...
     async def dump(self, prefix: Any = "") -> dict[Any, Any]:
         """Return the keys under a prefix with their values; see `Server.dump`."""
-        self._check_running()
-        return await self._root.dump(prefix, serializable=self._is_held)
+        with self._while_running():
+            return await self._root.dump(prefix, serializable=self._is_held)
 
     async def delete(self, key: str | bytes, *, prefix: bool = False) -> int:
         """Delete a key or a prefix; see `Server.delete`."""
@@ -229,21 +229,22 @@ class AsyncServer(MemberServer):
 
     async def save(self, path: DataDir) -> None:
         """Write a snapshot file; see `Server.save`."""
-        self._check_running()
-        engine = self._member.engine
-        if self._is_held and engine.committed_index > engine.applied_index:
-            raise RequestError(
-                "save() would wait for the held writes; call it outside the hold"
-            )
-        await self._root.save(Path(path))
+        with self._while_running():
+            engine = self._member.engine
+            if self._is_held and engine.committed_index > engine.applied_index:
+                raise RequestError(
+                    "save() would wait for the held writes; call it outside the hold"
+                )
+            await self._root.save(Path(path))
 
     @property
     def _is_held(self) -> bool:
         return self._faults.holds.stop_writes
 
-    def _writing(self, control: str) -> AbstractContextManager[None]:
-        self._check_running()
-        return self._faults.holds.writing(control)
+    @contextmanager
+    def _writing(self, control: str) -> Iterator[None]:
+        with self._while_running(), self._faults.holds.writing(control):
+            yield
 
     # ---- faults
 
@@ -479,11 +480,11 @@ class AsyncServer(MemberServer):
 
     async def _settle(self) -> None:
         """Wait for pending writes and compactions, unless a hold has stopped them."""
-        self._check_running()
-        if self._is_held:
-            await self._driver.wait_idle()
-        else:
-            await time_travel.settle(self._driver)
+        with self._while_running():
+            if self._is_held:
+                await self._driver.wait_idle()
+            else:
+                await time_travel.settle(self._driver)
 
     # ---- lifecycle
 

@@ -2,8 +2,8 @@
 
 import asyncio
 import random
-from collections.abc import Callable, Sequence
-from contextlib import AsyncExitStack
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AsyncExitStack, contextmanager
 from functools import partial
 from importlib import import_module
 from pathlib import Path
@@ -15,6 +15,8 @@ from miniet.common.compiled import CompiledError
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.system import unsupported
 from miniet.compat.deprecated import keep_old_names
+from miniet.engine.errors import StoppedError
+from miniet.errors import RequestError
 from miniet.server.errors import NotRunningError, StartError
 from miniet.server.member.bootstrap import (
     BuiltMember,
@@ -209,11 +211,15 @@ class MemberServer:
         from miniet.memory.inspection.selection import Selection
         from miniet.server.member.inspector import inspect_member
 
-        self._check_running()
-        selection = Selection.of(key, prefix, limit)
-        return await inspect_member(
-            self.config, self._member, self._driver, self._memory_reader(), selection
-        )
+        with self._while_running():
+            selection = Selection.of(key, prefix, limit)
+            return await inspect_member(
+                self.config,
+                self._member,
+                self._driver,
+                self._memory_reader(),
+                selection,
+            )
 
     async def capture(
         self, label: str = "", *, with_snapshot: bool = False
@@ -271,6 +277,18 @@ class MemberServer:
     def _check_running(self) -> None:
         if not self._is_serving:
             raise NotRunningError("the server is not running; call start() first")
+
+    @contextmanager
+    def _while_running(self) -> Iterator[None]:
+        """Raise `NotRunningError` if the server stops before or during the block."""
+        self._check_running()
+        try:
+            yield
+        except RequestError as error:
+            # A call to one of the server's own handlers wraps the engine's error.
+            if isinstance(error.__cause__ or error, StoppedError):
+                raise NotRunningError("the server stopped during the call") from error
+            raise
 
     async def _start(self, listening: Sequence[Listening] | None) -> None:
         """Open the ports and the data, and register the cleanup of each for `stop`."""

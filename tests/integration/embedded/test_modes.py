@@ -494,6 +494,19 @@ def control_during_a_restart_works_or_says_that_the_server_is_down(etcd):
 
 
 @check()
+def control_that_a_restart_interrupts_says_that_the_server_is_down(etcd):
+    with etcd.hold("apply"):
+        load = in_background(lambda: etcd.load({"a": "1"}))
+        wait_until(lambda: etcd.inspect("a").raft_log.entries, "the put is held")
+        etcd.restart()
+    # The stop ends the hold, so the put may still be applied in time.
+    if error := load.exception():
+        assert isinstance(error, miniet.NotRunningError)
+    else:
+        assert etcd.dump() == {"a": "1"}
+
+
+@check()
 def overlapping_restarts_keep_the_server_and_its_data(etcd):
     etcd.load({"a": "1"})
     restarts = [in_background(etcd.restart) for _ in range(2)]
