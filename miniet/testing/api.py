@@ -14,7 +14,10 @@ from miniet.common.keys import to_bytes
 if TYPE_CHECKING:
 
     class _AcceptsText[Stored]:
-        """A type for fields that may be set to a `str`, but are read as `Stored`."""
+        """Tells type checkers that a request's field also accepts a `str`.
+
+        The request converts the text, so reading the field gives the type `Stored`.
+        """
 
         def __get__(self, request: object, kind: object) -> Stored: ...
         def __set__(self, request: object, value: Stored | str) -> None: ...

@@ -149,8 +149,11 @@ class Diagnosis:
     """The worst-case memory limit if the present mix of writes and health probes
     continues."""
     main_note: str = ""
-    """The note about a harmless defragmentation, if that would have been the first
-    finding; otherwise empty. The report prints it in the headline."""
+    """A note for the report's headline; usually empty.
+
+    It is set if the top-ranked cause is a defragmentation that did no harm. Such a
+    cause is not listed as a finding.
+    """
 
     def __repr__(self) -> str:
         subject = f"<Diagnosis of {self.product or 'etcd'}"

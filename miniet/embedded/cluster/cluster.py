@@ -462,8 +462,8 @@ class Cluster:
         if self.data_dir is None:
             flags.append("--unsafe-no-fsync")
         elif self._owns_data and "-convert-etcd-data" not in given:
-            # An earlier cluster may have run etcd here. Use a variable, because etcd
-            # ignores an unknown variable but rejects an unknown flag.
+            # An earlier cluster may have run etcd here, so allow the conversion. Use
+            # the environment: the command may be etcd, which would reject the flag.
             environment = {"ETCD_CONVERT_ETCD_DATA": "true", **environment}
         return Member(
             address.name,

@@ -12,9 +12,9 @@ from miniet.server.settings.keywords import as_flags
 
 _PORTS_FILE = "cluster.json"
 _FOREIGN_FILE = "foreign-data"
-"""An empty file that marks a directory whose member data no `Cluster` created.
+"""An empty file that marks member data that the user brought from a real etcd.
 
-A `Cluster` converts etcd's data in such a directory only with `convert_etcd_data=True`.
+miniet's members refuse to start on that data without `convert_etcd_data=True`.
 """
 MEMBER_FLAGS = {
     "name",
@@ -64,9 +64,9 @@ def read_addresses(
 def save_layout(
     directory: Path, addresses: Sequence[Address], *, is_foreign: bool
 ) -> None:
-    """Save the members' names and ports, unless they are already saved.
+    """Write the members' names and ports to `cluster.json`, if that file is missing.
 
-    Also record whether the members' data is foreign, that is, no `Cluster` created it.
+    Also create or delete the file `foreign-data`, according to `is_foreign`.
     """
     if is_foreign:
         (directory / _FOREIGN_FILE).touch()
