@@ -280,13 +280,17 @@ class MemberServer:
 
     @contextmanager
     def _while_running(self) -> Iterator[None]:
-        """Raise `NotRunningError` if the server stops before or during the block."""
+        """Raise `NotRunningError` if the server stops before or during the block.
+
+        A member that has failed, as on a full disk, keeps raising `RequestError`.
+        """
         self._check_running()
+        driver = self._driver  # a restart replaces it
         try:
             yield
         except RequestError as error:
             # A call to one of the server's own handlers wraps the engine's error.
-            if isinstance(error.__cause__ or error, StoppedError):
+            if isinstance(error.__cause__ or error, StoppedError) and not driver.failed:
                 raise NotRunningError("the server stopped during the call") from error
             raise
 

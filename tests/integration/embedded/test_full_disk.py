@@ -38,6 +38,10 @@ with etcd, ApiClient(etcd.endpoint) as client:
     refusal = client.refusal("Range", key=b"k0")
     print(refusal.code, refusal.text)
     print(ask(etcd.metrics_urls[0], "/health").status)
+    try:
+        etcd.dump()
+    except miniet.RequestError as error:  # a NotRunningError would invite a retry
+        print(etcd.is_running, error)
 """
 
 
@@ -53,10 +57,11 @@ def test_member_on_a_full_disk_stops_and_keeps_acknowledged_writes(
         cwd=ROOT,
     )
     assert done.returncode == 0, done.stderr
-    refusal, read, health = done.stdout.splitlines()
+    refusal, read, health, control = done.stdout.splitlines()
     count, _, rest = refusal.partition(" ")
     assert rest == read == "UNAVAILABLE etcdserver: server stopped"
     assert health == "503"
+    assert control == "True etcdserver: server stopped"
     assert "stopping after a fatal error" in done.stderr
     assert 20 < int(count) < 200
     with miniet.Server(tmp_path) as etcd, ApiClient(etcd.endpoint) as client:
