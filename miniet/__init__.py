@@ -20,7 +20,7 @@ Each structure has a package. `node/toy_node.py` connects them; read that file f
     lease       the lease heap
     watch       the watchers and their streams
 
-Public names and the subpackages `client` and `evidence` are imported on first use,
+Public names and the modules `client` and `evidence` are imported on first use,
 because pytest loads this package for its plugin on every run, and importing grpcio and
 the server takes a third of a second. PYTEST_DONT_REWRITE keeps pytest from warning if a
 program has imported this package before it calls `pytest.main`.
@@ -30,14 +30,13 @@ import sys
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from miniet import common
+from miniet.common.compiled import select_sources
+from miniet.common.lazy import listed_names
 from miniet.common.version import MINIET_VERSION
-from miniet.compat.deprecated import keep_old_names
-from miniet.compat.importing import PackagePath, listed_names
 
 if TYPE_CHECKING:
     from miniet import client as client
-    from miniet.diagnosis import evidence as evidence
+    from miniet import evidence as evidence
     from miniet.diagnosis.doctor.api import diagnose
     from miniet.embedded.async_server import AsyncServer
     from miniet.embedded.cluster.cluster import Cluster
@@ -58,10 +57,7 @@ if TYPE_CHECKING:
     from miniet.tools.comparison.run import compare_memory
     from miniet.trace.memory_trace import MemoryTrace
 
-__path__ = PackagePath(__path__)
-# `common` was imported before the line above ran, so it did not inherit a
-# `PackagePath`.
-common.__path__ = PackagePath(common.__path__)
+select_sources()
 __version__ = MINIET_VERSION
 
 __all__ = [
@@ -95,7 +91,7 @@ _MODULES = {
     "miniet.errors": ("DataError", "InvariantError", "MinietError", "RequestError"),
     "miniet.memory.inspection.model": ("Inspection",),
     "miniet.memory.capture": ("Capture",),
-    "miniet.node": ("ToyNode",),
+    "miniet.node.toy_node": ("ToyNode",),
     "miniet.server.settings.config": ("Config",),
     "miniet.server.errors": (
         "ConfigError",
@@ -110,12 +106,12 @@ _MODULES = {
     "miniet.tools.comparison.run": ("compare_memory",),
 }
 _MODULE_OF = {name: module for module, names in _MODULES.items() for name in names}
-_SUBPACKAGES = {"client": "miniet.client", "evidence": "miniet.diagnosis.evidence"}
+_SUBMODULES = ("client", "evidence")
 
 
 def __getattr__(name: str) -> object:
-    if name in _SUBPACKAGES:
-        return import_module(_SUBPACKAGES[name])
+    if name in _SUBMODULES:
+        return import_module(f"miniet.{name}")
     if name not in _MODULE_OF:
         raise AttributeError(f"module 'miniet' has no attribute '{name}'")
     # Under pyfakefs, importing the node fails with an unrelated error.
@@ -130,7 +126,4 @@ def __getattr__(name: str) -> object:
 
 
 def __dir__() -> list[str]:
-    return listed_names(globals(), [*__all__, *_SUBPACKAGES])
-
-
-keep_old_names(globals())
+    return listed_names(globals(), [*__all__, *_SUBMODULES])

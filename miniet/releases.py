@@ -756,4 +756,4 @@ def can_emulate(version: object) -> bool:
 
 
 BASE_RELEASE = release_of("3.4")
-"""The rules that a storage component follows if it is not given a release."""
+"""The oldest release that miniet emulates."""

@@ -26,7 +26,6 @@ COMPILED_SUITES := \
 	$(addprefix tests/conformance/,api raft commands/test_compiled.py) \
 	$(addprefix tests/integration/embedded/,test_faults.py test_process.py test_restart.py \
 		test_selected_calls.py test_server.py) \
-	tests/repository/compatibility/test_deprecated.py::test_every_moved_module_imports_with_a_warning \
 	tests/integration/node tests/property tests/simulation
 
 .PHONY: translate test-compiled bench-large compiler

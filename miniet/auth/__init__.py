@@ -28,11 +28,10 @@ Source: etcd v3.6.14 server/auth/store.go, range_perm_cache.go, simple_token.go.
 
 from miniet.auth.access import Access
 from miniet.auth.permissions import KeyRanges, Permission, PermissionType
-from miniet.auth.store import ROOT, AuthStore
+from miniet.auth.store import AuthStore
 from miniet.auth.tokens import Identity, NoTokens, SimpleTokens, Tokens
 
 __all__ = [
-    "ROOT",
     "Access",
     "AuthStore",
     "Identity",

@@ -71,13 +71,9 @@ from miniet.backend.errors import (
     KeySizeError,
     NotADatabaseError,
 )
-from miniet.backend.hash import hash_buckets
 from miniet.backend.read_tx import ReadTx
 from miniet.backend.statistics import BackendStatistics
 from miniet.backend.tree_file import TreeFile, is_database, is_lmdb_file, open_tree_file
-from miniet.compat.importing import PackagePath
-
-__path__ = PackagePath(__path__)  # for its moved modules, if it is compiled
 
 __all__ = [
     "Backend",
@@ -95,7 +91,6 @@ __all__ = [
     "NotADatabaseError",
     "ReadTx",
     "TreeFile",
-    "hash_buckets",
     "import_bolt_file",
     "is_bolt_file",
     "is_database",

@@ -35,7 +35,6 @@ from miniet.backend.files import (
     reserve_reader_table,
     write_trouble,
 )
-from miniet.backend.hash import hash_buckets
 from miniet.backend.mapped_file import map_file
 from miniet.backend.pages import META_PAGE_COUNT, check_pages, read_meta
 from miniet.backend.read_tx import ReadTx
@@ -46,7 +45,6 @@ from miniet.common.directories import sync_directory
 from miniet.common.schema import BUCKETS, KEY_BUCKET
 from miniet.common.steps import Steps, checkpoint, finish
 from miniet.common.units import size
-from miniet.compat.deprecated import warn
 from miniet.errors import DataError, InvariantError, MinietError
 from miniet.mvcc.kv import KeyValue
 
@@ -465,13 +463,6 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
         must not count, because the server has preloaded the whole file anyway.
         """
         self._read_bytes_before = self._batch_tx.read_bytes
-
-    def hash(self) -> int:
-        """Deprecated: commit, then pass a read transaction to `hash_buckets`."""
-        warn("Backend.hash", "use hash_buckets")
-        self.commit()
-        with self.read_tx() as tx:
-            return hash_buckets(tx)
 
     def statistics(self) -> BackendStatistics:
         """Return sizes and counts; O(1)."""

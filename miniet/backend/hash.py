@@ -12,27 +12,21 @@ from miniet.common.schema import (
     STORAGE_VERSION_KEY,
     TERM_KEY,
 )
-from miniet.common.steps import Steps, cost, finish
+from miniet.common.steps import Steps, cost
 
 _OWN_KEYS: Final = (CONSISTENT_INDEX_KEY, TERM_KEY, STORAGE_VERSION_KEY)
 
 
-def hash_buckets(reader: Reader) -> int:
+def hash_buckets_steps(reader: Reader) -> Steps[int]:
     """Return the CRC-32C over every bucket: its name, then each key and value.
 
     Consistent index, term and storage version are left out: they may differ between
-    members with equal data.
-    Lengths and separators are not hashed.
+    members with equal data. Lengths and separators are not hashed.
+
+    It yields after each record so that other work can run. Pass a `ReadTx`, which is
+    not affected by writes between the steps.
 
     Source: etcd v3.4.9 mvcc/backend/backend.go, backend.Hash; mvcc/hash.go.
-    """
-    return finish(hash_buckets_steps(reader))
-
-
-def hash_buckets_steps(reader: Reader) -> Steps[int]:
-    """Compute `hash_buckets`, but yield after each record so that other work can run.
-
-    Pass a `ReadTx`, which is not affected by writes between the steps.
     """
     checksum = 0
     for bucket in BUCKETS:

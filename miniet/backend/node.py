@@ -3,8 +3,6 @@
 import os
 from dataclasses import dataclass
 
-from miniet.compat.deprecated import keep_old_names
-
 Pair = tuple[bytes, bytes]
 
 
@@ -49,6 +47,3 @@ def read_exactly(fd: int, size: int, offset: int) -> bytes:
     if len(data) < size:
         raise CutOffError("the database is truncated: unexpected end of file")
     return data
-
-
-keep_old_names(globals())

@@ -7,20 +7,11 @@ import os
 import sys
 
 from miniet.cli import group
-from miniet.cli.group import COMMANDS as COMMANDS
 from miniet.common.compiled import restart_interpreted
-from miniet.compat.deprecated import keep_old_names
 
 INHERITED_VARIABLES = frozenset(os.environ)
 """The names of the environment variables, before miniet adds its grpcio settings."""
 _TRACING_COMMANDS = {"demo", "explore", "lab", "trace"}
-
-
-def overview() -> str:
-    """Return the text of `miniet --help`."""
-    return group.main.get_help(
-        group.main.make_context("miniet", [], resilient_parsing=True)
-    )
 
 
 def silence_grpc() -> None:
@@ -38,6 +29,3 @@ def run() -> None:
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
     silence_grpc()
     group.main(prog_name="miniet")
-
-
-keep_old_names(globals())

@@ -12,9 +12,10 @@ from miniet.cli.bounds import hide_bounds
 from miniet.cli.signals import exit_on_signals
 from miniet.common.commands import join
 from miniet.common.terminal import escape_lines
-from miniet.embedded.cluster.cluster import MINIET, Address, Cluster
+from miniet.embedded.cluster.cluster import Cluster
 from miniet.embedded.cluster.events import Events, look
-from miniet.embedded.cluster.member import Member
+from miniet.embedded.cluster.layout import Address
+from miniet.embedded.cluster.member import MINIET, Member
 from miniet.errors import MinietError
 
 _LOOK_PERIOD_S = 0.25

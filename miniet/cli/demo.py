@@ -64,8 +64,6 @@ def command(
         give_up(error)
 
 
-main = command  # the command's name in earlier releases
-
 if __name__ == "__main__":
     restart_interpreted()
     silence_grpc()

@@ -132,13 +132,11 @@ def list_scenarios() -> None:
 )
 @click.option(
     "--emulate",
-    "--profile",
     type=RELEASE.parse,
     metavar="VERSION",
     help=(
         "etcd release to emulate and predict for, such as 3.5 or 3.4.9; requires "
-        "--target=embedded. "
-        f"--profile is a deprecated alias. [default: {ARTICLE_RELEASE}]"
+        f"--target=embedded. [default: {ARTICLE_RELEASE}]"
     ),
 )
 @click.option(

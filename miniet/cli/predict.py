@@ -129,11 +129,10 @@ def _current_name(option: str) -> str:
 @click.command("predict", context_settings={"token_normalize_func": _current_name})
 @click.option(
     "--emulate",
-    "--profile",
     metavar="VERSION",
     help=(
         "etcd release to predict for: 3.3 to 3.7, or a patch release such as 3.5.14. "
-        "--profile is a deprecated alias. [default: 3.6]"
+        "[default: 3.6]"
     ),
 )
 @click.option(
@@ -290,7 +289,7 @@ def command(
     else:
         title = f"Predicted memory of {subject.title}"
         page = forecast_page(title, forecasts, subject.flags)
-        document = {"profile": subject.profile.name, "stages": to_json(forecasts)}
+        document = {"stages": to_json(forecasts)}
     _show(subject, page, document, as_json=as_json)
 
 
@@ -303,7 +302,6 @@ def _limit_report(
     missing = missing or bool(limit.unknown) * CLIENTS
     missing = missing or limit.lacks_write_rate * f"{WRITE_RATE}; pass --write-rate"
     document = {
-        "profile": subject.profile.name,
         "limit": None if missing else to_json(limit),
         "limit_for_observed_workload": None if missing else to_json(observed),
     }

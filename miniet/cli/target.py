@@ -4,7 +4,6 @@ import os
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import replace
 from functools import wraps
 from pathlib import Path
 from typing import Any
@@ -119,7 +118,6 @@ def choose_endpoint(target: str, credentials: Credentials) -> str:
 def read_files(
     path: str,
     *,
-    label: str = "",
     tally: PrefixTally | None = None,
     wal_dir: str | None = None,
 ) -> Capture:
@@ -142,7 +140,7 @@ def read_files(
             f"{path}: contains no keys; pass an endpoint, data directory or snapshot"
         )
     print_notes(evidence.notes)
-    return replace(evidence.capture, label=label or evidence.capture.label)
+    return evidence.capture
 
 
 def print_notes(notes: Sequence[str]) -> None:

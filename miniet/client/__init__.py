@@ -10,8 +10,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from miniet.client.errors import ClientError, CompactedError
-from miniet.compat.deprecated import keep_old_names
-from miniet.compat.importing import listed_names
+from miniet.common.lazy import listed_names
 
 if TYPE_CHECKING:
     from miniet.client.credentials import NO_CREDENTIALS, Credentials
@@ -27,8 +26,6 @@ __all__ = [
     "EtcdClient",
     "SlowClient",
     "WatchStream",
-    "read_capture",
-    "set_tracing",
     "watcher_of",
 ]
 
@@ -44,8 +41,6 @@ _MODULES = {
 
 def __getattr__(name: str) -> object:
     """Import on first use: `miniet.ToyNode` needs the errors, but not grpcio."""
-    if name in _MODULES.values():
-        return import_module(f"{__name__}.{name}")
     if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     return getattr(import_module(f"{__name__}.{_MODULES[name]}"), name)
@@ -53,6 +48,3 @@ def __getattr__(name: str) -> object:
 
 def __dir__() -> list[str]:
     return listed_names(globals(), _MODULES)
-
-
-keep_old_names(globals())

@@ -158,16 +158,9 @@ class Calls:
             timeout_s=LONG_TIMEOUT_S,
         )
 
-    def lease(self, ttl_s: int | None = None, *, ttl: int | None = None) -> int:
-        """Create a lease and return its ID, for `put(key, value, lease=ID)`.
-
-        `ttl` is another name for `ttl_s`, the time to live in seconds.
-        """
-        if ttl is not None and ttl_s is None:
-            ttl_s = ttl
-        elif ttl is not None or ttl_s is None:
-            raise TypeError("lease() takes exactly one ttl")
-        return self.grant(ttl_s)
+    def lease(self, ttl: int) -> int:
+        """Create a lease of `ttl` seconds; return its ID, for `put(..., lease=ID)`."""
+        return self.grant(ttl)
 
     def grant(self, ttl_s: int, *, lease: int = 0) -> int:
         """Create a lease and return its ID; if `lease` is 0, the server chooses it."""

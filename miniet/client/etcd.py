@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any, Self
 import grpc
 from google.protobuf.message import Message
 
-from miniet.client.calls import LONG_TIMEOUT_S as LONG_TIMEOUT_S
 from miniet.client.calls import Calls, check_request, interval
 from miniet.client.channel import Closer, open_channel, why_unreachable
 from miniet.client.credentials import NO_CREDENTIALS, Credentials
@@ -242,9 +241,8 @@ class EtcdClient(Calls):
 
     def watch(
         self,
-        creates: str | bytes | Iterable[rpc_pb2.WatchCreateRequest] | None = None,
+        key: str | bytes | Iterable[rpc_pb2.WatchCreateRequest],
         *,
-        key: str | bytes | None = None,
         prefix: bool = False,
         start_revision: int = 0,
     ) -> WatchStream:
@@ -254,20 +252,15 @@ class EtcdClient(Calls):
                 event = next(events)
 
         Args:
-            creates: the key or prefix. To open several watchers on one stream, pass
-                a list of requests from `watcher_of`; the call then does not wait.
-            key: the key or prefix, as a keyword argument.
+            key: the key or prefix. To open several watchers on one stream, pass a
+                list of requests from `watcher_of`; the call then does not wait.
             start_revision: the first revision to report; by default, the next write.
         """
-        if key is not None and creates is None:
-            creates = key
-        elif key is not None or creates is None:
-            raise TypeError("watch() takes exactly one key")
-        if not isinstance(creates, str | bytes):
-            return self._open_watch(creates)
+        if not isinstance(key, str | bytes):
+            return self._open_watch(key)
         if self.credentials.user:
             self._log_in()  # a stream cannot be retried if its token has expired
-        keys = interval(creates, b"", prefix)
+        keys = interval(key, b"", prefix)
         stream = self._open_watch([watcher_of(*keys, start_revision=start_revision)])
         stream.wait_created()
         return stream

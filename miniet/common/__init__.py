@@ -4,7 +4,7 @@
 - The operating system: `directories`, `private_files`, `system`.
 - Text: `commands`, `terminal`, `units`, `yaml_loader`.
 - Users' functions: `callbacks`.
-- This installation: `compiled`, `version`.
+- This installation: `compiled`, `lazy`, `version`.
 
 Memory that they allocate is attributed to the component that calls them.
 """

@@ -2,14 +2,9 @@
 
 import os
 import sys
-from importlib.machinery import (
-    EXTENSION_SUFFIXES,
-    SOURCE_SUFFIXES,
-    FileFinder,
-    ModuleSpec,
-    SourceFileLoader,
-)
+from importlib import machinery
 from importlib.util import find_spec
+from typing import Any
 
 INTERPRETED_VARIABLE = "MINIET_INTERPRETED"
 """If this variable is set to any text, a compiled miniet runs its Python sources."""
@@ -17,23 +12,37 @@ SET_BY_RESTART = "restarted"
 """The value of `INTERPRETED_VARIABLE` if `restart_interpreted`, not the user, set
 it."""
 _WANTS_SOURCES = bool(os.environ.get(INTERPRETED_VARIABLE))
+_PACKAGE_DIRECTORY = os.path.dirname(os.path.dirname(__file__))
+_SOURCES_FIRST = (
+    (machinery.SourceFileLoader, machinery.SOURCE_SUFFIXES),
+    (machinery.ExtensionFileLoader, machinery.EXTENSION_SUFFIXES),
+    (machinery.SourcelessFileLoader, machinery.BYTECODE_SUFFIXES),
+)
 
 
 class CompiledError(RuntimeError):
     """miniet runs compiled and cannot be traced; see `INTERPRETED_VARIABLE`."""
 
 
-def source_spec(name: str, directory: str) -> ModuleSpec | None:
-    """Find a module's Python source if `INTERPRETED_VARIABLE` is set; else None."""
-    if not _WANTS_SOURCES:
-        return None
-    return FileFinder(directory, (SourceFileLoader, SOURCE_SUFFIXES)).find_spec(name)
+def select_sources() -> None:
+    """If `INTERPRETED_VARIABLE` is set, make miniet's imports prefer the sources."""
+    if _WANTS_SOURCES:
+        sys.path_hooks.insert(0, _source_finder)
+        for directory in (_PACKAGE_DIRECTORY, os.path.dirname(__file__)):
+            sys.path_importer_cache.pop(directory, None)
+
+
+def _source_finder(directory: str) -> Any:
+    if not (directory + os.sep).startswith(_PACKAGE_DIRECTORY + os.sep):
+        raise ImportError("not a directory of miniet")
+    return machinery.FileFinder.path_hook(*_SOURCES_FIRST)(directory)
 
 
 def is_compiled() -> bool:
     """Return whether miniet's core modules are compiled."""
     spec = find_spec("miniet.common.protowire")
-    return spec is not None and str(spec.origin).endswith(tuple(EXTENSION_SUFFIXES))
+    suffixes = tuple(machinery.EXTENSION_SUFFIXES)
+    return spec is not None and str(spec.origin).endswith(suffixes)
 
 
 def restart_interpreted() -> None:

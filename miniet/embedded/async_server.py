@@ -40,8 +40,9 @@ from miniet.embedded.security import Users
 from miniet.errors import RequestError
 from miniet.memory.tracing import TracingError
 from miniet.server.errors import NotRunningError, StartError
-from miniet.server.node import DataDir, MemberServer
+from miniet.server.node import MemberServer
 from miniet.server.settings.config import Config
+from miniet.server.settings.keywords import DataDir
 from miniet.server.transport.listening import Listening
 from miniet.watch.watcher import WatcherState
 
@@ -51,7 +52,6 @@ if TYPE_CHECKING:
     from miniet.trace.memory_trace import Handle, MemoryTrace
 
 _LOOP_POLL_S = 1.0
-_RESTART_WAIT_S = 5.0
 _is_in_restart = ContextVar("is_in_restart", default=False)
 
 
@@ -176,11 +176,8 @@ class AsyncServer(MemberServer):
         restart = self._restart_task
         if restart and not restart.done() and not _is_in_restart.get():
             # The restart's task stops the server, because this wait may be cancelled.
-            # The timeout is for a subclass that holds a lock which the restart needs.
             self._is_stop_due = True
-            await asyncio.wait([restart], timeout=_RESTART_WAIT_S)
-            if not restart.done():
-                return
+            await asyncio.wait([restart])
         await super().stop()
 
     async def advance(self, seconds: float | timedelta) -> None:

@@ -23,7 +23,7 @@ from miniet.embedded.methods import (
     is_call,
     name_of,
 )
-from miniet.embedded.results import Failure as Failure
+from miniet.embedded.results import Failure
 from miniet.engine.errors import StoppedError
 from miniet.engine.requests import AlarmAction, AlarmType, RequestKind
 from miniet.errors import RequestError

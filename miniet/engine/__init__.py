@@ -51,21 +51,10 @@ Differences from etcd
     they fail when that leader is elected.
 """
 
-from miniet.compat.deprecated import keep_old_names
-from miniet.compat.importing import PackagePath
 from miniet.engine.config import EngineConfig
 from miniet.engine.engine import Engine
-from miniet.engine.statistics import EngineStatistics
-
-# Keep deprecated module paths importable when this package is compiled with mypyc.
-__path__ = PackagePath(__path__)
 
 __all__ = [
-    "VERSION",  # deprecated
     "Engine",
     "EngineConfig",
-    "EngineStatistics",
 ]
-
-
-keep_old_names(globals())

@@ -1,13 +1,11 @@
 """`EngineConfig`: the settings of an engine."""
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
-from miniet.compat.deprecated import keep_old_names, required
 from miniet.engine.membership import Member
 from miniet.engine.requests import Request
-from miniet.releases import APPLY_LAG_MAX as APPLY_LAG_MAX
-from miniet.releases import BASE_RELEASE, Release
+from miniet.releases import Release
 
 OnApplied = Callable[[Request, bool, float], None]
 """Takes the request, whether it succeeded, and the seconds it took."""
@@ -17,10 +15,10 @@ OnApplied = Callable[[Request, bool, float], None]
 class EngineConfig:
     """Settings of an engine; times in seconds, sizes in bytes."""
 
-    release: Release = BASE_RELEASE
+    release: Release
     """The release of etcd whose rules the engine follows."""
-    cluster_id: int = field(default_factory=required("cluster_id"))
-    member: Member = field(default_factory=required("member"))
+    cluster_id: int
+    member: Member
     founders: tuple[Member, ...] = ()
     """The initial members of a new cluster, including this one. Empty for a single
     member."""
@@ -54,6 +52,3 @@ class EngineConfig:
     """Whether this member, as leader, upgrades an older cluster version."""
     log_bytes_max: int = 0
     """Maximum bytes of entry data in the raft log, or 0; see `LogSnapshots`."""
-
-
-keep_old_names(globals())

@@ -32,7 +32,7 @@ from miniet.engine.conf_changes import (
     refused_change,
     replayed_change,
 )
-from miniet.engine.config import APPLY_LAG_MAX, EngineConfig
+from miniet.engine.config import EngineConfig
 from miniet.engine.entry_revisions import EntryRevisions
 from miniet.engine.errors import NoSpaceError, TooManyRequestsError
 from miniet.engine.leader_checks import LeaderChecks
@@ -75,7 +75,7 @@ from miniet.raft import (
     Status,
     decode_conf_change,
 )
-from miniet.releases import Release
+from miniet.releases import APPLY_LAG_MAX, Release
 
 
 class Engine:

@@ -14,7 +14,7 @@ from miniet.clock import Clock
 from miniet.engine.errors import NotEnoughStartedMembersError, UnhealthyError
 from miniet.engine.membership import Member, Membership
 from miniet.engine.ports import Connections
-from miniet.releases import BASE_RELEASE, Release
+from miniet.releases import Release
 
 HEALTHY_S: Final = 5.0
 
@@ -39,9 +39,7 @@ class QuorumChecks:
         self._clock = clock
         self._own_id = own_id
 
-    def check_addition(
-        self, *, is_learner: bool, release: Release = BASE_RELEASE
-    ) -> None:
+    def check_addition(self, *, is_learner: bool, release: Release) -> None:
         """Check that a member may be added.
 
         Raises:

@@ -62,7 +62,6 @@ from miniet.lease.errors import (
 )
 from miniet.lease.lease import FOREVER_REMAINING_S, LEASE_TTL_S_MAX, Lease
 from miniet.lease.lessor import Lessor
-from miniet.lease.ports import LeaseStore, RangeDeleter
 from miniet.lease.statistics import LeaseStatistics
 
 __all__ = [
@@ -73,9 +72,7 @@ __all__ = [
     "LeaseExpiredError",
     "LeaseNotFoundError",
     "LeaseStatistics",
-    "LeaseStore",
     "LeaseTtlTooLargeError",
     "Lessor",
     "NotPrimaryError",
-    "RangeDeleter",
 ]

@@ -19,8 +19,7 @@ holder: the request, or the watchers that read the history. The modules that onl
 and decode values are skipped, like a library. Decoded requests are attributed to the
 server, as are the temporary views through which a defragmentation reads the backend.
 
-Shared payload is attributed once, to the component that made it. `SHARED` names the
-component that keeps it, and the `Counts` field that measures it:
+Shared payload is attributed once, to the component that made it:
 
 - watch makes the events of the last response taken from a watch stream; the server
   holds them until the client has read them.
@@ -42,7 +41,6 @@ mapped backend:
 import os
 import sys
 from collections.abc import Sequence
-from dataclasses import dataclass
 from functools import lru_cache
 from operator import itemgetter
 from pathlib import Path
@@ -93,43 +91,6 @@ These paths belong to no component themselves; see `claim_libraries`. The path
 modules already have a component.
 """
 _claimed: dict[Component, tuple[str, ...]] = {}
-
-
-@dataclass(frozen=True, slots=True)
-class SharedPayload:
-    """Data that one component allocates and another keeps."""
-
-    what: str
-    made_by: Component
-    """The component that the data is attributed to."""
-    kept_by: Component
-    seen_in: str = ""
-    """Field of `Counts` that measures this data; empty if there is none."""
-
-
-SHARED = (
-    SharedPayload("watch events being sent", Component.WATCH, Component.SERVER),
-    SharedPayload(
-        "revision numbers of queued watch events",
-        Component.MVCC,
-        Component.WATCH,
-        "held_event_count",
-    ),
-    SharedPayload(
-        "callbacks of pending requests",
-        Component.SERVER,
-        Component.ENGINE,
-        "calls_in_flight",
-    ),
-    SharedPayload(
-        "raft messages queued for peers",
-        Component.RAFT,
-        Component.SERVER,
-        "peer_queued_count",
-    ),
-)
-"""The data that is attributed to the component that allocates it, although another
-component keeps it; see the module's docstring."""
 
 
 def owner_of(frames: Sequence[Frame]) -> tuple[Component, Frame] | None:

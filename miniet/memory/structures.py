@@ -53,8 +53,6 @@ class EtcdSizes(Sizes):
     note: a caveat that is printed below the sizes; usually empty.
     """
 
-    note = ""  # the default for an earlier release's pickle
-
     def __init__(self, sizes: _Items = (), version: str = "", note: str = "") -> None:
         super().__init__(sizes)
         self._version, self.note = version, note

@@ -47,16 +47,14 @@ Differences from etcd
     frees memory immediately, whereas Go slices keep their capacity.
 """
 
-from miniet.compat.deprecated import keep_old_names
-from miniet.mvcc.compaction import CompactionJob
 from miniet.mvcc.errors import (
     CompactedError,
     FutureRevisionError,
     StoreDamagedError,
     StorePoisonedError,
 )
-from miniet.mvcc.hash import HashJob, KvHash
-from miniet.mvcc.key_index import Found, Generation, KeyIndex
+from miniet.mvcc.hash import KvHash
+from miniet.mvcc.key_index import KeyIndex
 from miniet.mvcc.kv import Event, EventType, KeyValue
 from miniet.mvcc.range_query import RangeQuery, RangeResult, SortOrder, SortTarget
 from miniet.mvcc.store import Store, StoreStatistics
@@ -65,21 +63,15 @@ from miniet.mvcc.txn import ReadTxn, WriteTxn
 
 __all__ = [
     "CompactedError",
-    "CompactionJob",
     "Event",
     "EventType",
-    "Found",
     "FutureRevisionError",
-    "Generation",
-    "HashJob",
     "KeyIndex",
-    "KeyRange",  # deprecated
     "KeyValue",
     "KvHash",
     "RangeQuery",
     "RangeResult",
     "ReadTxn",
-    "Revision",  # deprecated
     "SortOrder",
     "SortTarget",
     "Store",
@@ -89,6 +81,3 @@ __all__ = [
     "TreeIndex",
     "WriteTxn",
 ]
-
-
-keep_old_names(globals())

@@ -16,7 +16,7 @@ from typing import Final
 
 from miniet.common.checksum import crc32c
 from miniet.common.schema import KEY_BUCKET
-from miniet.common.steps import Steps, finish
+from miniet.common.steps import Steps
 from miniet.mvcc.ports import ReadTx
 from miniet.mvcc.records import Record, scan_records
 from miniet.mvcc.revision import is_deletion_at, revision_key
@@ -58,13 +58,13 @@ class KvHash:
 
 
 class HashJob:
-    """A prepared HashKV computation; `run` reads the records and hashes them.
+    """A prepared HashKV computation; `steps` reads the records and hashes them.
 
     Memory: `keep`, about 100 bytes per key that exists at the revision.
 
     Args:
         keep: the backend keys of the puts that a read at the revision sees.
-        known: the hash, if it was computed before; `run` then reads nothing.
+        known: the hash, if it was computed before; `steps` then reads nothing.
     """
 
     __slots__ = (
@@ -93,17 +93,8 @@ class HashJob:
     def __repr__(self) -> str:
         return f"<HashJob revision={self.revision} keep={len(self._keep)}>"
 
-    def run(self, tx: ReadTx) -> int:
-        """Read the records and return the hash; may run in another thread.
-
-        Args:
-            tx: read transaction of the state in which the job was created, or of a
-                later state if no compaction was accepted in between.
-        """
-        return finish(self.steps(tx))
-
     def steps(self, tx: ReadTx) -> Steps[int]:
-        """Compute the hash as `run` does, but yield after each batch of records."""
+        """Return the hash; yield after each batch of records."""
         if self._known is not None:
             return self._known
         crc = EMPTY_HASH

@@ -12,7 +12,6 @@ from typing import Final
 
 from miniet.common.keys import key_text
 from miniet.common.protowire import signed64, varint
-from miniet.compat.deprecated import keep_old_names
 
 # Tags: field number times eight, plus the wire type.
 _KEY_TAG: Final = 0x0A
@@ -192,6 +191,3 @@ def encode_tombstone(key: bytes) -> bytes:
 def encode_deleted(key: bytes, mod_revision: int) -> bytes:
     """Encode a DELETE event's key-value pair: the key and the deletion's revision."""
     return b"".join((_KEY, varint(len(key)), key, _MOD_REVISION, varint(mod_revision)))
-
-
-keep_old_names(globals())

@@ -15,8 +15,6 @@ import struct
 from itertools import chain
 from typing import Final
 
-from miniet.compat.deprecated import keep_old_names
-
 _FORMAT: Final = struct.Struct(">qBq")
 _SEPARATOR: Final = 0x5F
 TOMBSTONE_MARK: Final = b"t"
@@ -71,6 +69,3 @@ def parse_put_keys(keys: list[bytes]) -> tuple[list[int], list[int]] | None:
     if set(numbers[1::3]) != {_SEPARATOR} or min(numbers) < 0:
         return None
     return numbers[::3], numbers[2::3]
-
-
-keep_old_names(globals())

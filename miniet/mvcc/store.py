@@ -25,7 +25,7 @@ from miniet.mvcc.kv import Event
 from miniet.mvcc.ports import Backend, LeaseAttacher
 from miniet.mvcc.restore import read_marks, restore_steps
 from miniet.mvcc.txn import PinnedTxn, ReadTxn, WriteTxn
-from miniet.releases import BASE_RELEASE, Release
+from miniet.releases import Release
 
 _HASHES_KEPT: Final = 10
 """Number of recent compactions whose hashes etcd keeps."""
@@ -102,7 +102,7 @@ class Store(KeySpace):
         self,
         backend: Backend,
         lessor: LeaseAttacher,
-        release: Release = BASE_RELEASE,
+        release: Release,
         *,
         returns_views: bool = False,
         loads_like_etcd: bool = False,
@@ -297,20 +297,6 @@ class Store(KeySpace):
         job = yield from self._hash_job_steps(revision)
         value = yield from job.steps(self.batch_tx)
         return job.result(value)
-
-    def prepare_hash(self, revision: int) -> HashJob:
-        """Prepare a hash that can be computed in another thread; commit the backend.
-
-        Call `backend.read_tx()` right after this method, before any other call. Then
-        pass that transaction to the job's `run`, which may be called in another thread.
-
-        Raises:
-            CompactedError, FutureRevisionError: see `hash_by_revision`.
-        """
-        self._refuse_inside_write()
-        job = finish(self._hash_job_steps(revision))
-        self.backend.commit()
-        return job
 
     @property
     def hashed_revisions(self) -> list[int]:

@@ -235,28 +235,6 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
         """
         return filter(None, map(KeyIndex.get, self.walk(key, range_end), repeat(at)))
 
-    def matches(
-        self, key: bytes, range_end: bytes, at: int
-    ) -> Iterator[tuple[Found, bytes]]:
-        """Like `alive`, but yield (result, key) for each key that existed at `at`."""
-        for entry in self.walk(key, range_end):
-            found = entry.get(at)
-            if found is not None:
-                yield found, entry.key
-
-    def revision_keys(
-        self, key: bytes, range_end: bytes, at: int, count_max: int
-    ) -> tuple[list[BackendKey], int]:
-        """Find the same keys as `alive`, but return the backend keys of their puts.
-
-        Args:
-            count_max: return only the first `count_max` backend keys.
-        Returns:
-            (backend keys, number of all keys found).
-        """
-        keys = self.backend_keys(self.walk(key, range_end), at)
-        return keys[:count_max], len(keys)
-
     def backend_keys(self, entries: Iterable[KeyIndex], at: int) -> list[BackendKey]:
         """Return the backend key of the put that a read at `at` sees in each entry.
 

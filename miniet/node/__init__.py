@@ -11,11 +11,3 @@
 
 Storage logic does not belong here; the node shares it with the full server.
 """
-
-from miniet.compat.importing import forward_names
-from miniet.node import toy_node
-from miniet.node.toy_node import ELECTION_TIMEOUT_S, STRUCTURES, ToyNode
-
-__all__ = ["ELECTION_TIMEOUT_S", "STRUCTURES", "ToyNode"]
-
-forward_names(__name__, toy_node)  # it was released as `miniet.node`

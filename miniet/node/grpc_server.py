@@ -83,7 +83,6 @@ from grpc import StatusCode
 from miniet import clock, watch
 from miniet.common import compiled, system
 from miniet.common.units import MIB
-from miniet.compat.deprecated import keep_old_names
 from miniet.errors import RequestError
 from miniet.memory.process import read_process
 from miniet.memory.structures import heap_sizes
@@ -431,8 +430,6 @@ def run() -> None:
     address = " ".join(sys.argv[1:]) or "localhost:2379"  # `listen` rejects extra words
     asyncio.run(main(address, stop))
 
-
-keep_old_names(globals())
 
 if __name__ == "__main__":
     run()

@@ -82,24 +82,15 @@ Differences from etcd's library (v3.7.0)
     Encoded sizes are those of v3.6.
 """
 
-from miniet.compat.deprecated import keep_old_names
-from miniet.compat.importing import PackagePath
-from miniet.raft.codec import (
-    decode_conf_change,
-    decode_conf_change_v2,
-    encode_conf_change,
-    encode_conf_change_v2,
-)
+from miniet.raft.codec import decode_conf_change, encode_conf_change
 from miniet.raft.config import RaftConfig
 from miniet.raft.errors import (
     CompactedError,
     ProposalDroppedError,
     RaftInvariantError,
     SnapshotOutOfDateError,
-    SnapshotTemporarilyUnavailableError,
     StepLocalMessageError,
     StepPeerNotFoundError,
-    StorageError,
     UnavailableError,
 )
 from miniet.raft.memory_storage import MemoryStorage
@@ -121,13 +112,11 @@ from miniet.raft.messages import (
     SoftState,
     StateType,
 )
-from miniet.raft.ports import Logger, LogLevel, RandomSource, Storage, StorageStatistics
+from miniet.raft.ports import LogLevel, StorageStatistics
 from miniet.raft.progress import Progress, ProgressState
 from miniet.raft.raw_node import RawNode
 from miniet.raft.ready import RaftStatistics, Ready, Status
 from miniet.raft.sizes import NO_LIMIT
-
-__path__ = PackagePath(__path__)  # for its moved modules, if it is compiled
 
 __all__ = [
     "NO_LIMIT",
@@ -142,7 +131,6 @@ __all__ = [
     "EntryType",
     "HardState",
     "LogLevel",
-    "Logger",
     "MemoryStorage",
     "Message",
     "MessageType",
@@ -153,28 +141,18 @@ __all__ = [
     "RaftConfig",
     "RaftInvariantError",
     "RaftStatistics",
-    "RandomSource",
     "RawNode",
     "ReadState",
     "Ready",
     "Snapshot",
     "SnapshotOutOfDateError",
-    "SnapshotTemporarilyUnavailableError",
     "SoftState",
     "StateType",
     "Status",
     "StepLocalMessageError",
     "StepPeerNotFoundError",
-    "Storage",
-    "StorageError",
     "StorageStatistics",
     "UnavailableError",
-    "UnsupportedConfigurationError",  # deprecated
     "decode_conf_change",
-    "decode_conf_change_v2",
     "encode_conf_change",
-    "encode_conf_change_v2",
 ]
-
-
-keep_old_names(globals())

@@ -1,6 +1,5 @@
 """Errors of raft; the texts are etcd's where etcd has the same error."""
 
-from miniet.compat.deprecated import keep_old_names
 from miniet.errors import InvariantError, RequestError
 from miniet.raft.messages import MessageType
 
@@ -77,6 +76,3 @@ class StepPeerNotFoundError(RequestError):
     def __init__(self, sender: int) -> None:
         super().__init__("raft: cannot step as peer not found")
         self.sender = sender
-
-
-keep_old_names(globals())

@@ -2,7 +2,6 @@
 
 from dataclasses import dataclass, field
 
-from miniet.compat.deprecated import required
 from miniet.raft.messages import (
     ConfState,
     Entry,
@@ -143,13 +142,13 @@ class RaftStatistics:
     postponed_read_count: int
     """Reads that wait for the first commit of the term, or for a quorum."""
 
-    inflight_message_count: int = 0
+    inflight_message_count: int
     """Messages with entries that this leader has sent and followers have not
     acknowledged."""
 
-    inflight_payload_bytes: int = 0
+    inflight_payload_bytes: int
     """Payload size of the entries in the inflight messages. The log shares these
     entries, so they take additional memory only after the log has dropped them."""
 
-    storage: StorageStatistics = field(default_factory=required("storage"))
+    storage: StorageStatistics
     """The stable entries and the snapshot."""

@@ -14,7 +14,6 @@ from miniet.clock import Clock, SystemClock
 from miniet.common.compiled import CompiledError
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.system import unsupported
-from miniet.compat.deprecated import keep_old_names
 from miniet.engine.errors import StoppedError
 from miniet.errors import RequestError
 from miniet.server.errors import NotRunningError, StartError
@@ -46,8 +45,7 @@ from miniet.server.services.memory import MemoryService
 from miniet.server.services.range_stream import RangeStreamService
 from miniet.server.services.watch import WatchService
 from miniet.server.settings.config import Config
-from miniet.server.settings.keywords import DataDir as DataDir
-from miniet.server.settings.keywords import data_dir_of
+from miniet.server.settings.keywords import DataDir, data_dir_of
 from miniet.server.transport.clients import Clients
 from miniet.server.transport.listening import Listening, listen
 from miniet.server.transport.own_certificate import with_own_certificate
@@ -550,6 +548,3 @@ class MemberServer:
             ).methods(),
         ]
         return [*methods, *concurrency_methods(methods)]
-
-
-keep_old_names(globals())

@@ -30,6 +30,8 @@ api                         request and response types
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
+from miniet.common.lazy import listed_names
+
 if TYPE_CHECKING:
     from miniet.testing.caches import check_cache
     from miniet.testing.checking import check_history
@@ -60,9 +62,8 @@ def __getattr__(name: str) -> Any:
     """Import on first use: the model needs neither Hypothesis nor gRPC."""
     if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    try:
-        return getattr(import_module(f"{__name__}.{_MODULES[name]}"), name)
-    except ModuleNotFoundError as error:
-        if error.name == "hypothesis":
-            error.msg = f"{name} needs Hypothesis: pip install hypothesis"
-        raise
+    return getattr(import_module(f"{__name__}.{_MODULES[name]}"), name)
+
+
+def __dir__() -> list[str]:
+    return listed_names(globals(), _MODULES)

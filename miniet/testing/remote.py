@@ -12,7 +12,6 @@ from miniet.client import ClientError, EtcdClient
 from miniet.client.channel import Closer, open_channel
 from miniet.client.etcd import STALE_TOKEN
 from miniet.clock import monotonic
-from miniet.compat.deprecated import keep_old_names
 from miniet.embedded.hosting.process import pause
 from miniet.pb import rpc_pb2
 from miniet.testing import wire
@@ -30,7 +29,6 @@ from miniet.testing.api import (
     WatchAnswer,
     WatchEvent,
 )
-from miniet.testing.embedded_host import EmbeddedHost as EmbeddedHost  # its old path
 from miniet.testing.properties import (
     CrashError,
     SlowCompactionError,
@@ -285,6 +283,3 @@ def auth_record_sizes(client: EtcdClient) -> list[int]:
     records += [(name, call("RoleGet", role=name)) for name in call("RoleList").roles]
     # A name is both the record's key and one of its fields.
     return [2 * len(name.encode()) + rest.ByteSize() for name, rest in records]
-
-
-keep_old_names(globals())

@@ -17,7 +17,6 @@ from codecs import utf_8_decode
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from miniet.compat.deprecated import keep_old_names
 from miniet.trace.key_tally import Kind, Name, branches, shared_prefix
 
 _ID_BRANCHES = 8
@@ -128,6 +127,3 @@ def _tidy(prefix: bytes, parent: bytes, fork: _Fork, begins_id: bool) -> bytes:
     if cut > max(fork.position, 1):
         return name[:cut]
     return b"" if is_chance and (fork.is_in_id or not begins_id) else name
-
-
-keep_old_names(globals())

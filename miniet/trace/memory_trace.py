@@ -17,10 +17,7 @@ from miniet.trace.result import Result
 from miniet.trace.samples import BACKEND_ROWS, HEAP
 from miniet.trace.table import text_of
 
-_OTHER_NAMES = {
-    "key index": Component.MVCC,  # its label in earlier miniet releases
-    "lease heap": Component.LEASE,
-}
+_OTHER_NAMES = {"lease heap": Component.LEASE}
 
 
 @dataclass

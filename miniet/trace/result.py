@@ -41,11 +41,6 @@ class Result:
     late_close_count: int = 0
     """Number of watchers that closed after the last request, as their client left."""
 
-    def __setstate__(self, state: dict[str, object]) -> None:
-        # Build the table again: the rows that an earlier release cached lack fields.
-        vars(self).update(state)
-        vars(self).pop("key_rows", None)
-
     @cached_property
     def key_rows(self) -> list[KeyRow]:
         """The table of keys."""
@@ -140,8 +135,7 @@ class Result:
 
     def level_rise(self, level: str) -> int:
         """Return how far a gauge of `Counters` rose above its starting value."""
-        # A trace that an earlier release pickled lacks the newer gauges.
-        return self.highest.get(level, 0) - self.first.get(level, 0)
+        return self.highest[level] - self.first[level]
 
     def count_growth(self, count: str) -> int:
         """Return the change of a field of `Counts`."""

@@ -8,8 +8,6 @@ from miniet.trace.key_count import KeyCount
 from miniet.trace.key_tally import KeyTally, Name
 from miniet.trace.new_keys import NewKeys
 
-_Fields = dict[str, object]
-
 
 @dataclass(slots=True)
 class Stored:
@@ -83,9 +81,3 @@ class Usage:
     """The defragmentation that would cost etcd the most memory, if there was one."""
     sent_events: KeyTally = field(default_factory=KeyTally)
     """Bytes of the responses to watchers, by the watched key or prefix."""
-
-    def __setstate__(self, state: _Fields | tuple[None, _Fields]) -> None:
-        # A trace that an earlier release pickled gets the defaults of the newer fields.
-        # This class had slots then, which pickle stores as the second item of a tuple.
-        fields = state[1] if isinstance(state, tuple) else state
-        vars(self).update(vars(Usage({})) | fields)

@@ -44,7 +44,6 @@ some damage that etcd ignores or repairs as a torn write. An entry that changes
 membership must have data.
 """
 
-from miniet.compat.deprecated import keep_old_names
 from miniet.wal.contents import WalContents, WalSnapshot, read_log, valid_snapshots
 from miniet.wal.errors import (
     SnapshotDamagedError,
@@ -57,14 +56,11 @@ from miniet.wal.errors import (
     WalMissingError,
 )
 from miniet.wal.purge import purge
-from miniet.wal.repair import RepairReport, repair
-from miniet.wal.segment import SEGMENT_BYTES
+from miniet.wal.repair import repair
 from miniet.wal.snap import SnapshotFiles, read_snapshot, snapshot_name
 from miniet.wal.wal import Wal, WalStatistics
 
 __all__ = [
-    "SEGMENT_BYTES",
-    "RepairReport",
     "SnapshotDamagedError",
     "SnapshotFiles",
     "SnapshotNotFoundError",
@@ -78,15 +74,10 @@ __all__ = [
     "WalMissingError",
     "WalSnapshot",
     "WalStatistics",
-    "make_directory",  # deprecated
     "purge",
     "read_log",
     "read_snapshot",
     "repair",
     "snapshot_name",
-    "sync_directory",  # deprecated
     "valid_snapshots",
 ]
-
-
-keep_old_names(globals())

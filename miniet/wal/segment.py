@@ -16,7 +16,6 @@ from typing import Final
 
 from miniet.common.system import lock_wal, reserve_space, unlock_wal
 from miniet.common.terminal import get_logger
-from miniet.compat.deprecated import keep_old_names
 from miniet.wal.errors import REPLACE_MEMBER, WalLockedError, WalMissingError
 
 SEGMENT_BYTES: Final = 64_000_000
@@ -204,6 +203,3 @@ def first_data_after(fd: int, offset: int) -> int | None:
         if chunk != bytes(len(chunk)):
             return offset + len(chunk) - len(chunk.lstrip(b"\0"))
         offset += len(chunk)
-
-
-keep_old_names(globals())

@@ -52,10 +52,8 @@ Differences from etcd
   received; etcd 3.4.9 starts again at their start revision.
 """
 
-from miniet.compat.importing import PackagePath
 from miniet.watch.errors import WatcherStateError, WatchStreamClosedError
 from miniet.watch.event_batch import EventBatch, WatchEvent
-from miniet.watch.interval_tree import IntervalTree
 from miniet.watch.messages import (
     STREAM_WATCH_ID,
     CancelReason,
@@ -68,14 +66,11 @@ from miniet.watch.watchable_store import WatchableStore
 from miniet.watch.watcher import TRANSITIONS, Watcher, WatcherChange, WatcherState
 from miniet.watch.watcher_group import WatcherGroup
 
-__path__ = PackagePath(__path__)  # for its moved modules, if it is compiled
-
 __all__ = [
     "STREAM_WATCH_ID",
     "TRANSITIONS",
     "CancelReason",
     "EventBatch",
-    "IntervalTree",
     "WatchCreate",
     "WatchEvent",
     "WatchResponse",

@@ -54,7 +54,6 @@ class WatchResponse:
         because of a compaction.
     fragment: another fragment of the same batch follows.
     events: encoded `mvccpb.Event`s, shared with other responses.
-    more_ids: deprecated, and always empty.
     """
 
     watch_id: int
@@ -65,7 +64,6 @@ class WatchResponse:
     cancel_reason: str = ""
     fragment: bool = False
     events: Sequence[bytes] = ()
-    more_ids: Sequence[int] = ()
 
     def fragments(self, limit_bytes: int) -> Iterator[WatchResponse]:
         """Split into responses below `limit_bytes`; a large event is sent alone.

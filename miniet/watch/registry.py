@@ -7,7 +7,6 @@ from typing import Final, overload
 
 from miniet.clock import Clock
 from miniet.common.keys import to_bytes
-from miniet.compat.deprecated import warn
 from miniet.mvcc import CompactedError, FutureRevisionError, RangeQuery, Store
 from miniet.releases import Release
 from miniet.watch.event_batch import WatchEvent
@@ -216,16 +215,6 @@ class WatchRegistry(ABC):
         """
         items, self._costs.items = self._costs.items, 0
         return items
-
-    # Deprecated
-
-    def collect(self) -> None:
-        """Do nothing: each revision is sent as it happens."""
-        warn("WatchableStore.collect", "remove the call")
-
-    def flush(self) -> None:
-        """Do nothing: each revision is sent as it happens."""
-        warn("WatchableStore.flush", "remove the call")
 
     # Statistics
 

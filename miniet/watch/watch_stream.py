@@ -7,8 +7,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final, Protocol
 
 from miniet.common.steps import Steps, cost, drain, finish
-from miniet.compat.deprecated import warn
-from miniet.releases import BASE_RELEASE, Release
+from miniet.releases import Release
 from miniet.watch.errors import WatchStreamClosedError
 from miniet.watch.event_batch import EventBatch, WatchEvent
 from miniet.watch.messages import (
@@ -78,7 +77,7 @@ class WatchStream:
         self,
         host: StreamHost,
         outbox: Outbox,
-        release: Release = BASE_RELEASE,
+        release: Release,
         *,
         fragment_bytes: int,
         tick_interval_s: float,
@@ -206,7 +205,6 @@ class WatchStream:
         limit: int,
         bytes_max: int = _UNBOUNDED,
         events_max: int = _UNBOUNDED,
-        shared: object = None,
     ) -> list[WatchResponse]:
         """Remove and return the oldest responses; send them in this order.
 
@@ -216,10 +214,7 @@ class WatchStream:
             bytes_max: maximum total size of the events; the last response may exceed
                 it.
             events_max: stop before a response with more events; see `take_steps`.
-            shared: deprecated, and ignored.
         """
-        if shared is not None:
-            warn("the argument shared", "remove it")
         responses: list[WatchResponse] = []
         while limit > 0 and bytes_max > 0 and self._outbox:
             queued = next(iter(self._outbox))

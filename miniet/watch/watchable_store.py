@@ -39,7 +39,7 @@ from random import Random
 from miniet.clock import Clock
 from miniet.common.steps import Steps, drain, finish
 from miniet.mvcc import Event, Store
-from miniet.releases import BASE_RELEASE, Release
+from miniet.releases import Release
 from miniet.watch.event_batch import WATCHERS_PER_ITEM, EventBatch
 from miniet.watch.matching import Latecomers, batches_for
 from miniet.watch.passes import PASS_BYTES_MAX, PASS_EVENTS_MAX, Passes
@@ -86,7 +86,7 @@ class WatchableStore(WatchRegistry):
         store: Store,
         clock: Clock,
         rng: Random,
-        release: Release = BASE_RELEASE,
+        release: Release,
         *,
         buffer_responses_max: int | None = None,
         watch_batch_revisions_max: int = 1000,

@@ -4,7 +4,6 @@ from collections.abc import Collection, Iterator
 from random import Random
 from typing import Final
 
-from miniet.compat.deprecated import warn
 from miniet.errors import InvariantError
 from miniet.watch.interval_tree import IntervalTree
 from miniet.watch.watcher import Watcher
@@ -96,12 +95,6 @@ class WatcherGroup:
         for place in self._by_range.values_at(key):
             found += watchers_in(place)
         return found
-
-    def places_of(self, key: bytes) -> list[Place]:
-        """Deprecated: use `watchers_of`."""
-        warn("WatcherGroup.places_of", "use watchers_of")
-        exact = [self._by_key[key]] if key in self._by_key else []
-        return exact + self._by_range.values_at(key)
 
     def _place_of(self, watcher: Watcher) -> Place | None:
         """Return the watchers of the same key or range, or None if there are none."""

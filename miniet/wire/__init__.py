@@ -52,8 +52,6 @@ Source: RFC 9113 (HTTP/2), RFC 7541 (HPACK), gRPC over HTTP/2 (PROTOCOL-HTTP2.md
 grpc/grpc); ping policy and texts of google.golang.org/grpc v1.29, etcd 3.4's.
 """
 
-from miniet.compat.importing import PackagePath
-from miniet.wire.call import Call
 from miniet.wire.connection import PREFACE, Connection
 from miniet.wire.errors import ErrorCode
 from miniet.wire.events import (
@@ -66,12 +64,8 @@ from miniet.wire.events import (
 )
 from miniet.wire.limits import Limits
 
-# In a compiled build, this keeps moved modules importable under their old names.
-__path__ = PackagePath(__path__)
-
 __all__ = [
     "PREFACE",
-    "Call",
     "CallAborted",
     "CallStarted",
     "Connection",

@@ -85,12 +85,11 @@ class EngineStream:
 
 def _messages(response):
     events = [kv_pb2.Event.FromString(each) for each in response.events]
-    for watch_id in (response.watch_id, *response.more_ids):
-        yield rpc_pb2.WatchResponse(
-            header={"revision": response.revision},
-            watch_id=watch_id,
-            created=response.created,
-            canceled=response.canceled,
-            compact_revision=response.compact_revision,
-            events=events,
-        )
+    yield rpc_pb2.WatchResponse(
+        header={"revision": response.revision},
+        watch_id=response.watch_id,
+        created=response.created,
+        canceled=response.canceled,
+        compact_revision=response.compact_revision,
+        events=events,
+    )

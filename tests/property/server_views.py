@@ -10,8 +10,9 @@ import pytest
 
 import miniet
 from miniet.testing.api import HashAnswer, HashKV, Range
+from miniet.testing.embedded_host import EmbeddedHost
 from miniet.testing.hashes import expected_hash
-from miniet.testing.remote import EmbeddedHost, Remote
+from miniet.testing.remote import Remote
 from miniet.testing.responses import describe
 from tests.support.api_client import ApiClient, CallRefused
 from tests.support.retained import retained_counts

@@ -134,7 +134,7 @@ def test_mappings_support_dict_items_values_and_reversed(store):
 
 
 def test_watchable_store_behaves_like_a_list_of_watchers_with_lookup_by_key(store):
-    watchers = WatchableStore(store, ManualClock(), Random(0))
+    watchers = WatchableStore(store, ManualClock(), Random(0), ETCD_3_6)
     first, second = (watchers.new_stream(lambda: None) for _ in range(2))
     first.create(WatchCreate(b"a"))
     first.create(WatchCreate(b"b", start_revision=2))

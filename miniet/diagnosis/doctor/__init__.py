@@ -17,7 +17,3 @@
 
 Only `api` performs I/O, through the package `evidence`. `report` presents the result.
 """
-
-from miniet.compat.deprecated import keep_old_names
-
-keep_old_names(globals())

@@ -10,7 +10,6 @@ from functools import cached_property
 from typing import Any, cast
 
 from miniet.common.commands import Etcdctl
-from miniet.compat.deprecated import warn
 from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.doctor.ledger import Ledger, ledger_of
 from miniet.diagnosis.doctor.pending_pages import pending_bytes
@@ -19,7 +18,6 @@ from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
 from miniet.memory.files import Files
 from miniet.memory.health import Health
-from miniet.memory.predict.prediction import Prediction
 from miniet.memory.process import ProcessMemory
 from miniet.releases import Release, release_of
 
@@ -33,7 +31,6 @@ class Case:
     """Everything that a rule can read about one member."""
 
     capture: Capture
-    prediction: Prediction | None = None
     endpoint: str = ""
     """Host and port of a running server."""
     access: str = ""
@@ -121,11 +118,6 @@ class Case:
     def release(self) -> Release:
         """The etcd release whose rules the member follows."""
         return release_of(self.capture.profile)
-
-    def etcdctl(self, words: str) -> str:
-        """Return a command line from shell text. Deprecated: use `ctl`."""
-        warn("Case.etcdctl", "use Case.ctl")
-        return f"{self.ctl()} {words}"
 
     @property
     def ctl(self) -> Etcdctl:

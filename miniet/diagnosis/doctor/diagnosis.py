@@ -40,7 +40,6 @@ from miniet.diagnosis.doctor.withheld import withheld_note
 from miniet.diagnosis.evidence.model import Distribution, Evidence
 from miniet.memory.capture import Capture, Source
 from miniet.memory.predict import MemoryLimit
-from miniet.memory.predict.prediction import Prediction
 from miniet.memory.records import to_json
 
 
@@ -185,7 +184,6 @@ class Diagnosis:
 
 def diagnose(
     capture: Evidence | Capture,
-    prediction: Prediction | None = None,
     *,
     endpoint: str = "",
     access: str = "",
@@ -195,7 +193,6 @@ def diagnose(
 
     Args:
         capture: the member's evidence, or only its capture.
-        prediction: ignored; the ledger has replaced it.
         endpoint: the server that commands address; by default that of the evidence.
         access: flags that every etcdctl command for the server needs.
         listing_clients: how many clients may list all keys concurrently. The advised

@@ -22,7 +22,6 @@ Collection is read-only. Evidence holds key names and client addresses, but no v
 credentials. Only databases and WALs need Unix-only modules, which are imported on use.
 """
 
-from miniet.compat.deprecated import keep_old_names
 from miniet.diagnosis.evidence.endpoint.capture import read_capture, set_tracing
 from miniet.diagnosis.evidence.errors import EvidenceError
 from miniet.diagnosis.evidence.history.prometheus import Prometheus
@@ -38,5 +37,3 @@ __all__ = [
     "read_capture",
     "set_tracing",
 ]
-
-keep_old_names(globals())

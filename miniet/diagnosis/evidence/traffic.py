@@ -9,7 +9,6 @@ after it has considered the other possible causes.
 from functools import cached_property
 from math import inf
 
-from miniet.compat.deprecated import moved_attribute
 from miniet.diagnosis.evidence.metrics import STARTED, MetricSample
 from miniet.diagnosis.evidence.model import LogDigest, LogEvent
 from miniet.memory.counts import Counts
@@ -107,8 +106,6 @@ class Traffic:
         It counts each key of a txn, and deletes that matched no key.
         """
         return self.counts.put_total + self.total(*DELETE_TOTAL)
-
-    write_count = moved_attribute("write_count", "key_change_count")
 
     @property
     def write_call_count(self) -> int:

@@ -27,7 +27,6 @@ from miniet.diagnosis.report.process import container_blocks
 from miniet.diagnosis.report.steps import step_blocks
 from miniet.memory.capture import Capture, Source
 from miniet.memory.predict.limit import MemoryLimit, Term
-from miniet.memory.predict.prediction import Prediction
 
 WHOLE_COUNT = 3
 """The number of findings that a brief page shows in full. Others get one line each."""
@@ -77,7 +76,6 @@ _VERDICTS = {
 def doctor_page(
     capture: Capture,
     diagnosis: Diagnosis,
-    prediction: Prediction | None = None,
     *,
     where: str = "",
     needs: Sequence[Block] = (),
@@ -86,7 +84,6 @@ def doctor_page(
     """Return a diagnosis as a page.
 
     Args:
-        prediction: ignored; the ledger has replaced it.
         where: the sources, as the user named them.
         needs: blocks to show instead of the memory limit section.
         is_brief: show only the causes, the ledger, the steps and one limit.
@@ -164,10 +161,8 @@ def numbered_title(number: int, finding: Finding) -> str:
     return f"{number}. {finding.title}" + f" ({doubt})" * (doubt != Confidence.CERTAIN)
 
 
-def verdict(
-    capture: Capture, findings: Sequence[Finding], prediction: Prediction | None = None
-) -> str:
-    """Return the result in one sentence. `prediction` is ignored."""
+def verdict(capture: Capture, findings: Sequence[Finding]) -> str:
+    """Return the result in one sentence."""
     if findings := folded(findings):
         return _VERDICTS[findings[0].title_confidence].format(findings[0].title)
     scope = "" if capture.source is Source.SERVER else " in the stored data"

@@ -35,14 +35,6 @@ class Command:
 
 
 @dataclass(frozen=True, slots=True)
-class Figure:
-    """A plot; text output leaves it out."""
-
-    svg: str
-    caption: str
-
-
-@dataclass(frozen=True, slots=True)
 class Bar:
     """One part of a whole in a `BarChart`."""
 
@@ -70,7 +62,7 @@ class BarChart:
         return bar.size_bytes / max(1, max(sizes) if self.is_comparison else sum(sizes))
 
 
-Block = Heading | Paragraph | Facts | Command | Figure | Sheet | BarChart
+Block = Heading | Paragraph | Facts | Command | Sheet | BarChart
 
 
 @dataclass(frozen=True, slots=True)

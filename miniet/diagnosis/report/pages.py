@@ -1,6 +1,6 @@
 """Make documents from records: a run, a capture, or two captures compared."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from datetime import UTC, datetime
 
 from miniet.common.units import counted
@@ -12,7 +12,6 @@ from miniet.diagnosis.report.document import (
     Command,
     Document,
     Facts,
-    Figure,
     Heading,
     Paragraph,
 )
@@ -27,9 +26,9 @@ from miniet.memory.compare import compare
 from miniet.memory.predict.prediction import Prediction
 
 
-def run_page(run: Run, figures: Sequence[Figure] = ()) -> Document:
-    """Return a run's report: the question, the answer in words, and the plots."""
-    return Document(f"{run.scenario}: {run.question}", tuple(_run(run, figures)))
+def run_page(run: Run) -> Document:
+    """Return a run's report: the question, and the answer in words and tables."""
+    return Document(f"{run.scenario}: {run.question}", tuple(_run(run)))
 
 
 def capture_page(
@@ -90,7 +89,7 @@ def moment(time_s: float) -> str:
     return datetime.fromtimestamp(time_s, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
 
 
-def _run(run: Run, figures: Sequence[Figure]) -> Iterator[Block]:
+def _run(run: Run) -> Iterator[Block]:
     yield Facts(
         [
             ("target", run.target),
@@ -101,7 +100,6 @@ def _run(run: Run, figures: Sequence[Figure]) -> Iterator[Block]:
     if run.verdict:
         yield Heading("Verdict")
         yield from map(Paragraph, run.verdict)
-    yield from figures
     yield from run_details(run)
 
 

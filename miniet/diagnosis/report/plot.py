@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any
 
 from miniet.common.private_files import open_private
 from miniet.common.units import KIB, MIB, size
-from miniet.compat.deprecated import keep_old_names
 from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.report.labels import stage_label
 from miniet.diagnosis.report.palette import COLOURS
@@ -352,6 +351,3 @@ def _legend(canvas: Canvas, entries: Sequence[tuple[str, str]]) -> None:
 
     patches = [Patch(facecolor=colour, label=label) for colour, label in entries]
     canvas.legend(handles=patches, loc="outside lower center", ncols=4)
-
-
-keep_old_names(globals())

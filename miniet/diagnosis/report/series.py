@@ -4,7 +4,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import cycle, pairwise
 
-from miniet.compat.deprecated import keep_old_names
 from miniet.diagnosis.doctor.ledger import Ledger, ledger_of
 from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.evidence.model import Evidence
@@ -149,6 +148,3 @@ def _held(capture: Capture, component: Component, other: Capture) -> int:
     if capture.traced and other.traced:
         return capture.traced.bytes_by_component.get(component, 0)
     return capture.counts.payload_bytes(component)
-
-
-keep_old_names(globals())

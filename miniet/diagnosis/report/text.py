@@ -23,7 +23,6 @@ from miniet.diagnosis.report.document import (
     Command,
     Document,
     Facts,
-    Figure,
     Heading,
     Paragraph,
 )
@@ -65,8 +64,6 @@ def _block(block: Block) -> str:
             return _facts(rows)
         case Command(text):
             return textwrap.indent(escape_lines(text), _GAP)
-        case Figure():
-            return ""
         case BarChart():
             return _bar_chart(block)
         case Sheet():

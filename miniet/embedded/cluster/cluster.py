@@ -13,15 +13,14 @@ from typing import TYPE_CHECKING, Any, Literal, Self, overload
 from miniet.clock import monotonic, to_seconds
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.system import unsupported
-from miniet.embedded.cluster.layout import Address as Address
 from miniet.embedded.cluster.layout import (
+    Address,
     checked_flags,
     has_foreign_data,
     read_addresses,
     save_layout,
 )
-from miniet.embedded.cluster.member import MINIET as MINIET
-from miniet.embedded.cluster.member import Member, is_miniet
+from miniet.embedded.cluster.member import MINIET, Member, is_miniet
 from miniet.embedded.cluster.ports import free_ports, release_ports
 from miniet.embedded.cluster.status import UNKNOWN
 from miniet.embedded.gate import UNNAMED

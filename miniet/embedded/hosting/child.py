@@ -31,7 +31,8 @@ from miniet.embedded.security import Users
 from miniet.errors import MinietError
 from miniet.server import serve
 from miniet.server.errors import NotRunningError
-from miniet.server.node import NEW_EVENT_LOOP, DataDir
+from miniet.server.node import NEW_EVENT_LOOP
+from miniet.server.settings.keywords import DataDir
 from miniet.server.transport.listening import Listening
 
 

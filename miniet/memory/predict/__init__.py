@@ -23,7 +23,6 @@ requests are known, `simulation` replays them one by one instead.
     planned_member, workload   the counts that a workload would produce
 """
 
-from miniet.compat.deprecated import keep_old_names
 from miniet.memory.predict.captured import (
     limit_of,
     model_of,
@@ -36,15 +35,13 @@ from miniet.memory.predict.limit import MemoryLimit, memory_limit
 from miniet.memory.predict.planned_member import PlannedMember
 from miniet.memory.predict.prediction import Band, Prediction
 from miniet.memory.predict.profiles import Profile, profile_of
-from miniet.memory.predict.workload import PlannedStage, Workload
+from miniet.memory.predict.workload import Workload
 
 __all__ = [
-    "PROFILES",  # deprecated
     "Band",
     "GoModel",
     "MemoryLimit",
     "PlannedMember",
-    "PlannedStage",
     "Prediction",
     "Profile",
     "Workload",
@@ -56,6 +53,3 @@ __all__ = [
     "step_capture",
     "under_release",
 ]
-
-
-keep_old_names(globals())

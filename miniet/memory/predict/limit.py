@@ -179,13 +179,6 @@ class MemoryLimit:
     `limit_bytes` covers this peak only if `memory_limit` was given measurements
     (`observed`).
     """
-    paging_saved_bytes: int = 0
-    """Bytes by which paginated lists would lower the limit. This saving is not
-    estimated and is always 0, because it depends on the clients' page size."""
-    compacting_saved_bytes: int = 0
-    """Bytes by which a compaction would lower the limit. Always 0: a defragmentation
-    may begin before the compaction has finished, so the limit must still cover the
-    uncompacted data."""
     savings: tuple[Saving, ...] = ()
     unknown: tuple[str, ...] = ()
     """Components whose size is unknown. If there are any, the limit is a lower

@@ -7,7 +7,6 @@ differences between Go versions.
 from dataclasses import dataclass, replace
 from functools import lru_cache
 
-from miniet.compat.deprecated import keep_old_names, moved_attribute
 from miniet.memory.predict.go_sizes import Go, go_of
 from miniet.releases import NEWEST_RELEASE, Release, release_of
 
@@ -34,18 +33,6 @@ class Profile:
     def is_measured(self) -> bool:
         """Whether the model was calibrated on this release or an equivalent one."""
         return not self.note
-
-    log = moved_attribute("log", "release")
-    entry_bytes = moved_attribute("entry_bytes", "release.entry_slot_bytes")
-    event_bytes = moved_attribute("event_bytes", "release.event_bytes")
-    key_value_bytes = moved_attribute("key_value_bytes", "release.key_value_bytes")
-    lease_element_bytes = moved_attribute(
-        "lease_element_bytes", "release.lease_element_bytes"
-    )
-    tree_item_bytes = moved_attribute("tree_item_bytes", "release.tree_item_bytes")
-    watch_channel_slots = moved_attribute(
-        "watch_channel_slots", "release.watch_channel_slots"
-    )
 
 
 @lru_cache
@@ -90,6 +77,3 @@ def _unmeasured(release: Release) -> str:
         f"etcd {release.name} itself was not measured. The prediction is based on its "
         f"source code and on measurements of {' and '.join(near) or measured[0].name}."
     )
-
-
-keep_old_names(globals())

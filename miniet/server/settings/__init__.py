@@ -13,7 +13,3 @@
 
 To add a flag, add a field in `flags`. Imports no other part of the server but `errors`.
 """
-
-from miniet.compat.deprecated import keep_old_names
-
-keep_old_names(globals())

@@ -30,7 +30,6 @@ def emulated(
     """
     given = dict(arguments)
     text = given.get("emulate") or environment.get("ETCD_EMULATE")
-    text = text or given.get("profile") or environment.get("ETCD_PROFILE")
     try:
         return release_of(RELEASE.parse(text or DEFAULT_RELEASE))
     except ValueError:

@@ -9,7 +9,6 @@ import json
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
-from warnings import catch_warnings
 
 from miniet.server.errors import ConfigError, UsageError
 from miniet.server.settings import by_release
@@ -132,7 +131,7 @@ def read_config(
                 warnings += _set(values, known, variable, value)
         elif text and variable.startswith("ETCD_"):
             warnings.append(f"unrecognized environment variable {variable}={text}")
-    config = _config_of(values, warnings)
+    config = _config_of(values)
     _check_advertised(config, values)
     return config, warnings
 
@@ -184,7 +183,7 @@ def _read_file(
         warnings += _set(values, name, f"{path}: {name}", KINDS[name].parse(text))
     for name, text in own:
         _set(values, name, f"--{name}", _parse_argument(name, text))
-    return _config_of(values, warnings), warnings
+    return _config_of(values), warnings
 
 
 def _set(values: dict[Flag, Any], name: str, written: str, value: object) -> list[str]:
@@ -219,10 +218,5 @@ def _parse_variable(name: str, variable: str, text: str) -> Any:
         raise ConfigError(f"invalid value {value} for {variable}: {error}") from None
 
 
-def _config_of(values: dict[Flag, Any], warnings: list[str]) -> Config:
-    """Build the configuration, and append its deprecation warnings to `warnings`."""
-    settings = {FIELD_OF_FLAG[flag]: value for flag, value in values.items()}
-    with catch_warnings(record=True, action="always") as caught:
-        config = Config(**settings)
-    warnings.extend(str(each.message) for each in caught)
-    return config
+def _config_of(values: dict[Flag, Any]) -> Config:
+    return Config(**{FIELD_OF_FLAG[flag]: value for flag, value in values.items()})

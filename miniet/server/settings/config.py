@@ -4,7 +4,6 @@ import os
 from contextlib import suppress
 from dataclasses import dataclass, fields
 
-from miniet.compat.deprecated import moved_attribute, warn
 from miniet.releases import Release, release_of
 from miniet.server.errors import ConfigError
 from miniet.server.settings import identity
@@ -70,7 +69,6 @@ class Config(Settings):
             if value == 0 and spec.name in _ZERO_IS_DEFAULT:
                 object.__setattr__(self, spec.name, spec.default)
         self._resolve_intervals()
-        self._resolve_deprecated()
         feature_gates(self.feature_gates, self.release)
         self._check_urls()
         self._check_times()
@@ -88,26 +86,6 @@ class Config(Settings):
             ("compaction_sleep_interval_s", max(self.compaction_sleep_interval_s, 0.0)),
         ):
             object.__setattr__(self, name, seconds)
-
-    def _resolve_deprecated(self) -> None:
-        """Warn about the deprecated `profile` and `transport`, and apply `profile`.
-
-        Both settings are then marked as not set by the user (`Implied`), so that copies
-        of this config do not warn again.
-        """
-        if not isinstance(self.profile, Implied):
-            warn("the profile setting", "use emulate")
-            if not self.emulates_exactly:
-                object.__setattr__(self, "emulate", Implied(self.profile))
-            elif self.profile != self.emulate:
-                raise ConfigError(
-                    f"--profile={self.profile} conflicts with "
-                    f"--emulate={self.emulate}; remove --profile"
-                )
-        if not isinstance(self.transport, Implied):
-            warn("the transport setting", "it has no effect, so remove it")
-        object.__setattr__(self, "profile", Implied(self.emulate))
-        object.__setattr__(self, "transport", Implied(self.transport))
 
     def _check_urls(self) -> None:
         for flag_name, urls, schemes in (
@@ -295,10 +273,6 @@ class Config(Settings):
         also supports the flags and metrics of older releases.
         """
         return not isinstance(self.emulate, Implied)
-
-    memory_snapshot_count = moved_attribute(
-        "memory_snapshot_count", "release.memory_snapshot_count"
-    )
 
     @property
     def gates(self) -> dict[str, bool]:

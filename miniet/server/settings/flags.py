@@ -517,15 +517,6 @@ class Settings:
         Implied(DEFAULT_RELEASE),
         "The etcd release to emulate: 3.4 to 3.7, or a patch release such as 3.5.14.",
     )
-    profile: str = _own(
-        "profile", RELEASE, Implied(DEFAULT_RELEASE), "Deprecated: use --emulate."
-    )
-    transport: str = _own(
-        "transport",
-        choice("miniet", "grpcio"),
-        Implied("miniet"),
-        "Deprecated: this flag has no effect, so remove it.",
-    )
     memory_trace: bool = _own(
         "memory-trace",
         BOOL,

@@ -14,7 +14,7 @@ from miniet.errors import MinietError
 from miniet.memory.predict.go_sizes import Go
 from miniet.memory.process import ProcessMemory, read_process, reset_peak
 from miniet.memory.structures import ON_HEAP, NodeSizes, Sizes
-from miniet.node import ToyNode
+from miniet.node.toy_node import ToyNode
 from miniet.tools.comparison.etcd_calls import EtcdCalls
 from miniet.tools.comparison.heap import LiveHeap, read_live_heap
 from miniet.tools.comparison.mirrored_calls import MirroredCalls

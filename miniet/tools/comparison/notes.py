@@ -66,6 +66,7 @@ def _sizes(stage: Stage) -> Mapping[str, int]:
     if stage.etcd:
         return stage.etcd.sizes
     node = stage.node
+    assert node
     return node.sizes | node.sizes.etcd | {TEMPORARY: node.temporary_bytes}
 
 

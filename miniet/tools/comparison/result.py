@@ -3,7 +3,6 @@
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from textwrap import fill
-from typing import Any
 
 from miniet.common.terminal import escape
 from miniet.common.units import MIB
@@ -20,14 +19,6 @@ _STACKS = "  of which stacks"
 _IN_USE = "  of which in use"
 _SHOWN_BYTES_MIN = MIB // 2
 _SHOWN_STACK_BYTES_MIN = 4 * MIB  # an empty etcd has about 1 MiB
-_RarelyNone = Any
-"""In a union, marks a value that can be None, without making a type checker demand a
-test for it."""
-
-
-def _unpickle(self: Any, values: Sequence[Any]) -> None:
-    """Set the fields from a pickle, which lacks those of later releases."""
-    self.__init__(*values)
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,18 +42,12 @@ class NodeReading:
     traced_peak_bytes: int
     file_bytes: int
     resident_bytes: int | None
-    sizes: NodeSizes = field(default_factory=NodeSizes, hash=False, repr=False)
-    temporary_bytes: int | _RarelyNone = None
-    in_use_bytes: int | _RarelyNone = None
-    key_count: int | _RarelyNone = None
-    lease_count: int | _RarelyNone = None
-    watcher_count: int | _RarelyNone = None
-
-    __setstate__ = _unpickle
-
-    def __post_init__(self) -> None:
-        if not isinstance(self.sizes, NodeSizes):  # such as a dict from JSON
-            object.__setattr__(self, "sizes", NodeSizes(self.sizes))
+    sizes: NodeSizes = field(hash=False, repr=False)
+    temporary_bytes: int
+    in_use_bytes: int
+    key_count: int
+    lease_count: int
+    watcher_count: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,21 +75,19 @@ class EtcdReading:
         They are None if `heap_bytes` is.
     """
 
-    heap_bytes: int | _RarelyNone
+    heap_bytes: int | None
     start_rss_bytes: int | None
     peak_rss_bytes: int | None
     allocated_bytes: int | None
     file_bytes: int
     resident_bytes: int | None
-    sizes: Sizes = field(default_factory=Sizes, hash=False, repr=False)
-    is_coarse: bool = False
-    stack_bytes: int | _RarelyNone = None
-    in_use_bytes: int | _RarelyNone = None
-    key_count: int | _RarelyNone = None
-    lease_count: int | _RarelyNone = None
-    watcher_count: int | _RarelyNone = None
-
-    __setstate__ = _unpickle
+    sizes: Sizes = field(hash=False, repr=False)
+    is_coarse: bool
+    stack_bytes: int
+    in_use_bytes: int
+    key_count: int | None
+    lease_count: int | None
+    watcher_count: int | None
 
     @property
     def noise_bytes(self) -> int:
@@ -117,7 +100,7 @@ class Stage:
     """One column of the table; `node` or `etcd` is None if that side did not run."""
 
     name: str
-    node: NodeReading | _RarelyNone
+    node: NodeReading | None
     etcd: EtcdReading | None = None
 
 
@@ -134,8 +117,6 @@ class MemoryComparison:
     version: str
     stages: tuple[Stage, ...]
     summary: str = ""
-
-    __setstate__ = _unpickle
 
     def __repr__(self) -> str:
         on_etcd = [stage.etcd for stage in self.stages if stage.etcd]
@@ -180,7 +161,7 @@ def shown_structures(stages: Sequence[Stage]) -> list[str]:
 
 def shows_stacks(readings: Sequence[EtcdReading]) -> bool:
     """Return whether the goroutines' stacks are large enough to get a row."""
-    return any((each.stack_bytes or 0) >= _SHOWN_STACK_BYTES_MIN for each in readings)
+    return any(each.stack_bytes >= _SHOWN_STACK_BYTES_MIN for each in readings)
 
 
 def _etcd_rows(readings: Sequence[EtcdReading], shown: list[str]) -> Iterator[Row]:
@@ -206,7 +187,7 @@ def _adding_up(reading: EtcdReading, shown: list[str]) -> dict[str, int]:
     Structures without a row are added to "other live objects", and "garbage and
     runtime" absorbs the rounding errors.
     """
-    column = dict(reading.sizes) or {"backend": reading.file_bytes}
+    column = dict(reading.sizes)
     if OTHER in column:
         column[OTHER] += sum(column.pop(name) for name in ON_HEAP if name not in shown)
     column = {name: round(10 * size / MIB) * MIB // 10 for name, size in column.items()}
@@ -248,13 +229,12 @@ def _by_name(
 def _section(title: str, values: _Values, coarse: Sequence[str] = ()) -> Iterator[Row]:
     """Yield a section of the table: its title, and then a row for each label.
 
-    An unknown size prints as "?". Some rows are omitted if no stage has a value: a
-    platform without /proc lacks the RSS, its peak and the mapped backend, and a reading
-    from an earlier release lacks the bytes in use.
+    An unknown size prints as "?". A platform without /proc lacks the RSS, its peak and
+    the mapped backend, so those rows are omitted if no stage has a value.
     """
     yield title, ()
     for name, sizes in values.items():
         mark = "~" if name in coarse else ""
         cells = ["?" if each is None else f"{mark}{each / MIB:.1f}" for each in sizes]
-        if set(cells) != {"?"} or name not in (MAPPED, _TOTAL, PEAK, _IN_USE):
+        if set(cells) != {"?"} or name not in (MAPPED, _TOTAL, PEAK):
             yield f"  {name}", cells

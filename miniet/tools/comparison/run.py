@@ -19,8 +19,9 @@ from miniet.embedded.cluster.real_etcd import release_of_binary
 from miniet.memory.go_numbers import go_integer
 from miniet.memory.predict import profile_of
 from miniet.memory.structures import ON_HEAP
-from miniet.node import ToyNode, limits
+from miniet.node import limits
 from miniet.node.settings import emulated, truncation
+from miniet.node.toy_node import ToyNode
 from miniet.server.errors import StartError
 from miniet.tools.comparison import arguments
 from miniet.tools.comparison.etcd_calls import EtcdCalls
@@ -211,6 +212,7 @@ def _unmeasured_notes(last: Stage) -> Iterator[str]:
         }
     else:
         yield 'To measure a real etcd, pass etcd="etcd" or a path.'
+        assert last.node
         values = {"the mapped backend": last.node.resident_bytes}
     if missing := [name for name, value in values.items() if value is None]:
         yield f"This platform cannot measure {' or '.join(missing)}."

@@ -4,7 +4,3 @@
 `screens` prints one workload in detail, and `page` draws them all. `tracing` reduces
 the cost of tracing them.
 """
-
-from miniet.compat.deprecated import keep_old_names
-
-keep_old_names(globals())

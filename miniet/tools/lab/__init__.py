@@ -52,19 +52,15 @@ an inspection for each stage. Each takes a few KiB.
 """
 
 from miniet.tools.lab.errors import LabError
-from miniet.tools.lab.runner import Findings, Lab, Options, Scenario, run_scenario
-from miniet.tools.lab.subject import Subject
-from miniet.tools.lab.target import Setup, Target, target_of
+from miniet.tools.lab.runner import Lab, Options, Scenario, run_scenario
+from miniet.tools.lab.target import Setup, target_of
 
 __all__ = [
-    "Findings",
     "Lab",
     "LabError",
     "Options",
     "Scenario",
     "Setup",
-    "Subject",
-    "Target",
     "run_scenario",
     "target_of",
 ]

@@ -11,7 +11,6 @@ from typing import Protocol
 from miniet.clock import Clock, SystemClock
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.units import counted
-from miniet.compat.deprecated import moved_attribute, renamed_arguments
 from miniet.diagnosis.report.labels import field_label
 from miniet.diagnosis.report.run import Chart, Run, Table, Variant
 from miniet.releases import ARTICLE_RELEASE
@@ -68,7 +67,6 @@ class Silent:
         """Show nothing."""
 
 
-@renamed_arguments(profile="emulate")
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Options:
     """The options of an experiment."""
@@ -86,8 +84,6 @@ class Options:
     clock: Clock = field(default_factory=SystemClock)
     command: str = ""
     """The command that repeats the experiment."""
-
-    profile = moved_attribute("profile", "emulate")
 
 
 class Lab:

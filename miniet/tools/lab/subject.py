@@ -10,7 +10,6 @@ from typing import Protocol, Self
 
 from miniet.client import ClientError, EtcdClient
 from miniet.clock import Clock
-from miniet.compat.deprecated import warn
 from miniet.diagnosis.report.labels import stage_label
 from miniet.diagnosis.report.run import Variant
 from miniet.memory.capture import Capture
@@ -274,11 +273,6 @@ class Subject:
                 capture = record.read(name, collect=collect, new_peak=new_peak)
                 captures.append(record.add(capture, known or {}, idle_s))
         return captures[0]
-
-    def variant(self) -> Variant:
-        """Deprecated: use `variants`."""
-        warn("Subject.variant", "use variants")
-        return self.variants()[0]
 
     def variants(self) -> Sequence[Variant]:
         """Return one variant for each member that has a captured stage.

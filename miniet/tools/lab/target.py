@@ -16,7 +16,6 @@ from miniet.client.endpoint import has_scheme
 from miniet.common.compiled import INTERPRETED_VARIABLE
 from miniet.common.keys import prefix_range
 from miniet.common.units import counted, size
-from miniet.compat.deprecated import moved_attribute, renamed_arguments
 from miniet.diagnosis.evidence.endpoint.health import read_backend
 from miniet.embedded.cluster.cluster import Cluster
 from miniet.releases import Release, release_of
@@ -42,7 +41,6 @@ _CRASH_S_MAX = 1.0
 """Seconds to wait for a member to exit after a request has failed."""
 
 
-@renamed_arguments(profile="emulate")
 @dataclass(frozen=True, slots=True)
 class Setup:
     """The settings for the server of a variant."""
@@ -61,8 +59,6 @@ class Setup:
     """Whether to trace Python's memory, which makes puts much slower."""
     has_timeline: bool = field(default=True, kw_only=True)
     """Whether to take captures between the stages."""
-
-    profile = moved_attribute("profile", "emulate")
 
     @property
     def is_plain(self) -> bool:
@@ -115,7 +111,6 @@ class Target(Protocol):
     def refusal(self, setup: Setup) -> str:
         """Return why the target cannot run a setup, or "" if it can."""
 
-    @renamed_arguments(profile="emulate")
     def start(
         self, setup: Setup, emulate: str, directory: Path
     ) -> AbstractContextManager[Servers]:
@@ -138,7 +133,6 @@ class Embedded:
     def refusal(self, setup: Setup) -> str:
         return ""
 
-    @renamed_arguments(profile="emulate")
     def start(
         self, setup: Setup, emulate: str, directory: Path
     ) -> AbstractContextManager[Servers]:
@@ -179,7 +173,6 @@ class Binary:
             return f"etcd {release.name} has no {CATCH_UP_FLAG} flag"
         return ""
 
-    @renamed_arguments(profile="emulate")
     def start(
         self, setup: Setup, emulate: str, directory: Path
     ) -> AbstractContextManager[Servers]:
@@ -247,7 +240,6 @@ class Running:
                 url = member.clientURLs[0] if is_remote else self._server.endpoint
                 _check_quota(url, member.ID, backend_bytes)
 
-    @renamed_arguments(profile="emulate")
     def start(
         self, setup: Setup, emulate: str, directory: Path
     ) -> AbstractContextManager[Servers]:

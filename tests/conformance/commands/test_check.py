@@ -43,12 +43,12 @@ from miniet.testing.api import (
     Txn,
     Watch,
 )
+from miniet.testing.embedded_host import EmbeddedHost
 from miniet.testing.etcdctl import PREAMBLE, commands
 from miniet.testing.generator import Generator, random_history
 from miniet.testing.known_issues import LOST_DELETION
 from miniet.testing.model import Model
 from miniet.testing.properties import Property, Violation
-from miniet.testing.remote import EmbeddedHost
 from miniet.testing.saved import FILE_BYTES_MAX, FORMAT, read_counterexamples, to_json
 from miniet.testing.search import Finding, Search
 from miniet.testing.shrinking import without

@@ -14,7 +14,8 @@ import pytest
 from crc32c import crc32c
 
 import miniet
-from miniet.backend import Backend, BoltSnapshot, hash_buckets
+from miniet.backend import Backend, BoltSnapshot
+from miniet.backend.hash import hash_buckets_steps
 from miniet.common.protowire import varint
 from miniet.common.schema import (
     AUTH_BUCKET,
@@ -23,6 +24,7 @@ from miniet.common.schema import (
     KEY_BUCKET,
     META_BUCKET,
 )
+from miniet.common.steps import finish
 from tests.support.api_client import ApiClient
 from tests.support.bolt_reader import BoltFile
 from tests.support.invariants import check_invariants
@@ -224,4 +226,4 @@ def test_miniet_and_etcd_compute_the_same_backend_hash_for_the_same_data(
             backend.batch_tx.put(bucket, key, value)
     backend.commit()
     with backend.read_tx() as tx:
-        assert hash_buckets(tx) == expected
+        assert finish(hash_buckets_steps(tx)) == expected

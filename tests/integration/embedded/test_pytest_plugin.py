@@ -190,7 +190,6 @@ def test_pytest_rewrites_the_users_assertions_but_not_the_server(project, pytest
         """
         import sys
         import pytest
-        from miniet.compat.deprecated import MOVED_MODULES
 
         def is_rewritten(name):
             return "Rewriting" in type(sys.modules[name].__loader__).__name__
@@ -201,11 +200,8 @@ def test_pytest_rewrites_the_users_assertions_but_not_the_server(project, pytest
                 assert len(etcd.dump()) == 2
             ours = [name for name in sys.modules if name.startswith("miniet.")]
             assert {name.split(".")[-1] for name in ours if is_rewritten(name)} == {
-                "common", "compiled", "version", "compat", "deprecated", "importing",
-                "pytest_plugin",
+                "common", "compiled", "version", "lazy", "pytest_plugin",
             }
-            with pytest.deprecated_call():
-                __import__(min(MOVED_MODULES))
         """
     )
     pytester.runpytest_subprocess().assert_outcomes(passed=1)

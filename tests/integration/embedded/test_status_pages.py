@@ -271,6 +271,13 @@ def test_metrics_use_the_prometheus_text_format(etcd: Etcd) -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.parametrize("emulate", [None, "3.6"])
+def test_metrics_removed_from_etcd_are_served_unless_a_release_is_emulated(emulate):
+    with miniet.Server(emulate=emulate) as server:
+        metrics = ask(server.url, "/metrics").body.decode()
+    assert ("etcd_debugging_mvcc_put_total" in metrics) == (emulate is None)
+
+
 def test_metrics_change_by_exactly_the_workload(etcd: Etcd) -> None:
     before = etcd.metrics()
     watch = etcd.client.watch(key=b"k")

@@ -16,9 +16,7 @@ from google.protobuf.message import Message
 
 import miniet
 from miniet.engine.requests import RequestKind
-from miniet.memory import attribution
 from miniet.memory.components import Component
-from miniet.memory.counts import Counts
 from miniet.memory.process import read_process
 from miniet.mvcc import RangeQuery
 from miniet.pb import rpc_pb2
@@ -290,21 +288,13 @@ def events_being_sent(member: DrivenMember) -> Callable[[], object]:
     return lambda: stream_of().take(1_000)  # type: ignore[attr-defined]
 
 
-SHARED_LOADS: dict[str, Load] = {
-    "watch events being sent": events_being_sent,
-}
-SHARED = {shared.what: shared for shared in attribution.SHARED}
-
-
 @pytest.mark.extended
-@pytest.mark.parametrize("what", SHARED_LOADS)
 def test_shared_payload_is_attributed_to_the_allocating_component(
-    member: DrivenMember, what: str
+    member: DrivenMember,
 ) -> None:
-    found = growth(SHARED_LOADS[what](member))
-    shared = SHARED[what]
-    assert share(found, shared.made_by) >= SHARE_MIN, found.bytes_by_component
-    assert found.bytes_by_component[shared.kept_by] < 1_000
+    found = growth(events_being_sent(member))
+    assert share(found, Component.WATCH) >= SHARE_MIN, found.bytes_by_component
+    assert found.bytes_by_component[Component.SERVER] < 1_000
 
 
 def test_undelivered_watch_event_keeps_only_one_int_of_the_mvcc_package_alive(
@@ -331,11 +321,3 @@ def test_undelivered_watch_event_keeps_only_one_int_of_the_mvcc_package_alive(
         if line.file.endswith("packed.py")
     )
     assert 3_000 <= numbers_bytes <= 3_500
-
-
-@pytest.mark.parametrize("shared", attribution.SHARED, ids=lambda shared: shared.what)
-def test_shared_payload_table_refers_to_distinct_components_and_valid_counters(
-    shared: attribution.SharedPayload,
-) -> None:
-    assert shared.made_by is not shared.kept_by
-    assert shared.seen_in in {*Counts().to_json(), ""}

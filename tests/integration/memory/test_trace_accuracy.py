@@ -26,7 +26,6 @@ from miniet.common.units import KIB, MIB, signed_size
 from miniet.diagnosis.evidence import read_capture, set_tracing
 from miniet.memory.components import Component
 from miniet.pb import rpc_pb2
-from miniet.trace.usage import Usage
 from tests.integration.memory.key_loads import page_notes_of
 from tests.support.nursery import ForkedServed
 from tests.support.served import wait_until
@@ -350,7 +349,7 @@ def test_deleting_preexisting_keys_adds_120_to_180_index_bytes_per_key():
         with etcd.trace_memory() as trace:
             client.delete("/pods/", prefix=True)
     assert Component.MVCC in trace.estimated
-    assert 200 * 120 < trace["key index"] < 200 * 180
+    assert 200 * 120 < trace["keyIndex"] < 200 * 180
 
 
 @pytest.mark.extended
@@ -400,25 +399,6 @@ def test_trace_snapshots_work_with_pickle_and_the_tracemalloc_api(tmp_path):
     assert largest.size_diff == pytest.approx(trace["raft log"], rel=0.01)
     assert largest.count_diff == 20
     assert len(loaded.statistics("traceback")[0].traceback) == after.traceback_limit
-
-
-@pytest.mark.extended
-def test_trace_pickled_without_the_fields_of_0_16_prints_the_same():
-    with miniet.Server() as etcd, etcd.trace_memory() as trace:
-        etcd.load({f"/app/{n}": bytes(100_000) for n in range(20)})
-    old = pickle.loads(pickle.dumps(trace))
-    result = old._handle.result
-    vars(result)["key_rows"] = ["a row that was cached with fewer fields"]
-    del result.usage.deleted_count_max, result.usage.defragmentation
-    for gauge in "LeaseKeepAlive", "Health.Watch":
-        del result.first[gauge], result.highest[gauge]
-    assert str(pickle.loads(pickle.dumps(old))) == str(trace)
-
-
-def test_usage_loads_the_pickled_state_of_its_released_class_with_slots():
-    usage = Usage.__new__(Usage)
-    usage.__setstate__((None, {"records": {}, "put_bytes": 7}))
-    assert (usage.put_bytes, usage.sent_events.total) == (7, 0)
 
 
 @pytest.mark.extended

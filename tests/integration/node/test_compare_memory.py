@@ -1,14 +1,12 @@
 """`compare_memory` runs one experiment on the node and on a real etcd."""
 
 import io
-import json
 import os
 import re
 import sys
 import tempfile
 import tracemalloc
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import asdict, replace
 from pathlib import Path
 
 import pytest
@@ -367,13 +365,6 @@ def test_raft_log_may_be_truncated_before_the_experiment_starts(snapshot_count):
     settings = {"snapshot_count": snapshot_count, "snapshot_catchup_entries": 1}
     result = miniet.compare_memory(puts, **settings)
     assert 0.9 < result.stages[0].node.sizes["raft log"] / MIB < snapshot_count + 2
-
-
-def test_result_prints_after_a_round_trip_through_json():
-    result = miniet.compare_memory(puts)
-    saved = json.loads(json.dumps(asdict(result.stages[0].node)))
-    stage = replace(result.stages[0], node=type(result.stages[0].node)(**saved))
-    assert re.search(r"raft log +20\.0", str(replace(result, stages=(stage,))))
 
 
 @pytest.mark.parametrize("error", [ZeroDivisionError, KeyboardInterrupt])

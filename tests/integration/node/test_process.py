@@ -147,7 +147,7 @@ def test_node_rejects_pyfakefs_without_changing_open_files(run):
 
         with Patcher(), pytest.raises(MinietError, match="pyfakefs is active"):
             from miniet import ToyNode
-        from miniet.node import ToyNode
+        from miniet import ToyNode
         with Patcher():
             from miniet import ToyNode  # it is loaded now
         from miniet.backend import Backend

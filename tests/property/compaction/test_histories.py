@@ -25,9 +25,10 @@ from miniet.testing.api import (
     Restart,
     Revoke,
 )
+from miniet.testing.embedded_host import EmbeddedHost
 from miniet.testing.generator import read_back
 from miniet.testing.properties import UndecidedError, play
-from miniet.testing.remote import EmbeddedHost, Remote
+from miniet.testing.remote import Remote
 from miniet.testing.wide import is_wide
 from tests.property import server_views as views
 from tests.property.compaction.rigs import (

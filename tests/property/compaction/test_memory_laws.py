@@ -188,7 +188,7 @@ def test_expired_or_revoked_leases_leave_nothing_behind(history, keys, revoke):
         check_history(history, etcd)
         client = etcd.client()
         for key in keys:
-            client.put(key, lease=client.lease(ttl_s=60))
+            client.put(key, lease=client.lease(ttl=60))
 
         if revoke:
             client.revoke_all(client.leases())
@@ -238,7 +238,7 @@ def test_restart_preserves_the_contents_of_the_data_structures(history, puts, re
     with miniet.Server(emulate=release) as etcd:
         check_history(history, etcd)
         client = etcd.client()
-        leases = [0, client.lease(ttl_s=600), client.lease(ttl_s=900)]
+        leases = [0, client.lease(ttl=600), client.lease(ttl=900)]
         for key, number in puts:
             client.put(key, lease=leases[number])
         wait_until(lambda: etcd.statistics().store.compaction_count == 0)

@@ -22,7 +22,8 @@ from miniet.testing.api import (
     Txn,
     Watch,
 )
-from miniet.testing.remote import EmbeddedHost, Remote
+from miniet.testing.embedded_host import EmbeddedHost
+from miniet.testing.remote import Remote
 from miniet.testing.responses import describe
 from tests.property.compaction.rigs import has_compacted
 from tests.property.machines import effort

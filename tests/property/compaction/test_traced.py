@@ -16,8 +16,9 @@ from miniet.memory.compare import line_growth
 from miniet.memory.components import Component
 from miniet.testing import wire
 from miniet.testing.api import Compact, DeleteRange, Grant, Put, Revoke, Txn, Watch
+from miniet.testing.embedded_host import EmbeddedHost
 from miniet.testing.generator import Generator
-from miniet.testing.remote import EmbeddedHost, Remote
+from miniet.testing.remote import Remote
 from miniet.testing.shrinking import with_revisions
 from tests.support.served import eventually
 

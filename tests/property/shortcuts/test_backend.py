@@ -10,7 +10,6 @@ from hypothesis import strategies as st
 from miniet.backend import (
     Backend,
     BoltSnapshot,
-    hash_buckets,
     import_bolt_file,
     open_tree_file,
 )
@@ -18,6 +17,7 @@ from miniet.backend.batch_tx import _BULK_COUNT, _KEPT_BYTES_MAX
 from miniet.backend.bolt import BLOB_SIZE_BYTES
 from miniet.backend.bolt_import import _BATCH_BYTES
 from miniet.backend.committer import _EARLY_BYTES, _LARGE_BYTES
+from miniet.backend.hash import hash_buckets_steps
 from miniet.common.checksum import crc32c
 from miniet.common.schema import (
     AUTH_ROLES_BUCKET,
@@ -27,6 +27,7 @@ from miniet.common.schema import (
     KEY_BYTES_MAX,
     name_key,
 )
+from miniet.common.steps import finish
 from miniet.errors import InvariantError
 from miniet.pb import auth_pb2
 from tests.property.machines import effort
@@ -190,7 +191,7 @@ def check_snapshot(backend, expected):
         snapshot = BoltSnapshot(tx)
         blobs = list(snapshot)
         parts = [name + b"".join(map(b"".join, expected[name])) for name in BUCKETS]
-        assert hash_buckets(tx) == crc32c(b"".join(parts))
+        assert finish(hash_buckets_steps(tx)) == crc32c(b"".join(parts))
     assert {len(blob) for blob in blobs[:-1]} <= {BLOB_SIZE_BYTES}
     data, path = b"".join(blobs), backend.path.with_name("snapshot")
     assert path.write_bytes(data) == snapshot.size_bytes

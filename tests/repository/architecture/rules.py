@@ -13,7 +13,7 @@ from tests.repository.architecture.sources import ROOT, Import, Module
 
 Modules = Mapping[str, Module]
 
-SHARED = {"common", "compat", "clock", "errors", "releases"}
+SHARED = {"common", "clock", "errors", "releases"}
 CORE = {"raft", "mvcc", "lease", "watch", "auth", "peer"}
 COMPONENTS = CORE | {"wal", "backend", "engine"}
 COMMANDS = {"__init__", "__main__", "cli", "pytest_plugin"}
@@ -26,7 +26,6 @@ CLUSTER = {"client", "embedded", "embedded.cluster", "pb"}
 MAY_IMPORT: dict[str, set[str]] = {
     **{name: set() for name in ("common", "clock", "errors", "releases", "pb")},
     **{name: set() for name in ("raft", "mvcc", "lease", "auth", "wire")},
-    "compat": {"common.compiled"},
     "watch": {"mvcc"},
     "peer": {"raft"},
     "wal": {"raft.messages", "raft.codec"},
@@ -72,7 +71,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     # Users copy the demo, so it imports the public names from `miniet` itself.
     "tools.demo": {"__init__", "client", "diagnosis.report", "embedded", "memory"}
     | {"memory.inspection", "pb", "trace"},
-    "retired": MODEL | {"diagnosis.report", "raft"},
+    "evidence": {"diagnosis.evidence"},
 }
 # The allowed imports among the server's subpackages. Each may import `errors`. Modules
 # directly in `server` may import every subpackage.

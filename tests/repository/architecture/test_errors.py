@@ -32,7 +32,6 @@ NOT_FOR_CLIENTS = {
     "miniet.backend.errors.DefragmentError",
     "miniet.backend.errors.FakeFilesError",
     # Never raised.
-    "miniet.retired.UnsupportedConfigurationError",
     # It brings its own status.
     "miniet.server.rpc.rpc_errors.CallError",
 }

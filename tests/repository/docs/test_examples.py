@@ -122,7 +122,7 @@ def test_scripts_pass_a_strict_type_check(tmp_path):
 def test_demo_scales_down_on_a_small_machine(monkeypatch):
     assert "-m miniet.cli.demo" in (ROOT / "Makefile").read_text()
     monkeypatch.setattr(machine, "available_memory_bytes", lambda: 450 << 20)
-    done = CliRunner().invoke(demo.main)
+    done = CliRunner().invoke(demo.command)
     assert done.exit_code == 0, done.output
     assert "Scaling down from 1,000 puts to 50." in done.stderr
     assert len(done.stderr.splitlines()) <= 5

@@ -4,7 +4,8 @@ import threading
 
 from crc32c import crc32c
 
-from miniet.backend import Backend, hash_buckets
+from miniet.backend import Backend
+from miniet.backend.hash import hash_buckets_steps
 from miniet.common.schema import (
     BUCKETS,
     CONSISTENT_INDEX_KEY,
@@ -12,12 +13,13 @@ from miniet.common.schema import (
     LEASE_BUCKET,
     META_BUCKET,
 )
+from miniet.common.steps import finish
 
 
 def hash_of(backend: Backend) -> int:
     backend.commit()
     with backend.read_tx() as tx:
-        return hash_buckets(tx)
+        return finish(hash_buckets_steps(tx))
 
 
 def test_hash_of_an_empty_store_covers_the_bucket_names(backend: Backend) -> None:
@@ -50,7 +52,9 @@ def test_hash_of_a_read_tx_can_run_in_a_thread_during_writes(backend: Backend) -
     expected = hash_of(backend)
     results: list[int] = []
     with backend.read_tx() as tx:
-        thread = threading.Thread(target=lambda: results.append(hash_buckets(tx)))
+        thread = threading.Thread(
+            target=lambda: results.append(finish(hash_buckets_steps(tx)))
+        )
         thread.start()
         for i in range(50):
             backend.batch_tx.put(KEY_BUCKET, b"%06d" % i, b"")

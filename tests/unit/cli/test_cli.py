@@ -9,8 +9,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from miniet import __version__
-from miniet.cli import COMMANDS
-from miniet.cli.group import main
+from miniet.cli.group import COMMANDS, main
 from miniet.embedded.cluster.ports import free_ports
 from miniet.errors import DataError
 from miniet.server import serve

@@ -275,7 +275,7 @@ def test_limit_option_prints_a_memory_limit_instead_of_a_forecast() -> None:
     assert max(map(len, result.output.splitlines())) <= 80
     assert "needs a container memory limit of" in result.output
     document = json.loads(predict(*load, "--limit", "--json").output)
-    assert document["profile"] == "3.6.14"
+    assert document["release"] == "3.6.14"
     assert document["limit"]["limit_bytes"] > 1_000 * MIB
 
 

@@ -22,10 +22,9 @@ IMPORT = "import miniet.common.protowire; print(miniet.common.protowire.varint(3
 def directory(tmp_path: Path) -> Path:
     """A directory in which miniet has sources alone."""
     package = Path(miniet.__file__).parent
-    for folder in ("common", "compat"):
-        (tmp_path / "miniet" / folder).mkdir(parents=True)
-        for source in (package / folder).glob("*.py"):
-            shutil.copy(source, tmp_path / "miniet" / folder)
+    (tmp_path / "miniet/common").mkdir(parents=True)
+    for source in (package / "common").glob("*.py"):
+        shutil.copy(source, tmp_path / "miniet/common")
     shutil.copy(miniet.__file__, tmp_path / "miniet")
     return tmp_path
 

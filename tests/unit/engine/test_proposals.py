@@ -1,6 +1,5 @@
 import pytest
 
-from miniet.engine.config import APPLY_LAG_MAX
 from miniet.engine.errors import (
     RequestTimeoutError,
     RequestTooLargeError,
@@ -14,6 +13,7 @@ from miniet.engine.waiters import ignore
 from miniet.errors import RequestError
 from miniet.pb import rpc_pb2
 from miniet.raft import Entry, HardState
+from miniet.releases import APPLY_LAG_MAX
 from tests.support.engine_rig import MEMBER, EngineRig, MemoryLog
 
 PUT = rpc_pb2.PutRequest(key=b"k", value=b"v")

@@ -2,11 +2,9 @@ import pytest
 
 from miniet.mvcc import CompactedError, FutureRevisionError, Store
 from miniet.mvcc.hash import add_records
-from tests.support.memory_backend import MemoryBackend
 from tests.support.stores import (
     compact,
     delete,
-    finish_compactions,
     new_store,
     put,
     real_server_history,
@@ -87,8 +85,6 @@ def test_hash_rejects_compacted_and_future_revisions() -> None:
             store.hash_by_revision(revision)
     with pytest.raises(FutureRevisionError):
         store.hash_by_revision(14)
-    with pytest.raises(FutureRevisionError):
-        store.prepare_hash(14)
 
 
 def test_negative_revision_returns_the_hash_of_an_empty_store() -> None:
@@ -97,25 +93,6 @@ def test_negative_revision_returns_the_hash_of_an_empty_store() -> None:
     assert hash_of(store, -5) == hash_of(new_store())
     compact(store, 5)
     assert hash_of(store, -5) == hash_of(new_store())
-
-
-@pytest.mark.parametrize("revision", [0, 11, 13])
-def test_hash_job_ignores_changes_made_after_its_read_transaction_opened(
-    revision: int,
-) -> None:
-    store = new_store()
-    real_server_history(store)
-    compact(store, 10)
-    expected = store.hash_by_revision(revision)
-    job = store.prepare_hash(revision)
-    assert isinstance(store.backend, MemoryBackend)
-    tx = store.backend.read_tx()
-    put(store, b"later")
-    store.compact(14)
-    finish_compactions(store)
-    store.backend.commit()
-    assert job.result(job.run(tx)) == expected
-    tx.close()
 
 
 def test_hash_does_not_depend_on_the_size_of_the_steps():

@@ -10,7 +10,7 @@ from miniet.common.steps import finish
 from miniet.mvcc import KeyValue, RangeQuery, Store, ports, records
 from tests.support.lease_stub import LeaseStub
 from tests.support.memory_backend import MemoryBackend
-from tests.support.stores import compact, put
+from tests.support.stores import ETCD_3_4, compact, put
 
 QUERIES = {
     "get": RangeQuery(b"a"),
@@ -27,7 +27,7 @@ READS = {
 @pytest.fixture
 def store():
     # This backend releases its views at the next write, where LMDB would crash.
-    store = Store(MemoryBackend(), LeaseStub())
+    store = Store(MemoryBackend(), LeaseStub(), ETCD_3_4)
     store.restore()
     return store
 

@@ -109,6 +109,6 @@ def test_reprs_show_no_values() -> None:
     store = new_store()
     put(store, b"key", b"secret")
     store.compact(2)
-    for thing in (store, store.index, store.read(), store.prepare_hash(0)):
+    for thing in (store, store.index, store.read()):
         assert repr(thing).startswith(f"<{type(thing).__name__} ")
         assert "secret" not in repr(thing)

@@ -179,31 +179,6 @@ def test_stop_during_the_restart_of_an_abandoned_check_stops_the_server(is_cance
     asyncio.run(main())
 
 
-def test_stop_that_holds_a_lock_does_not_deadlock_with_a_restart(monkeypatch):
-    class Locking(miniet.AsyncServer):
-        async def restart(self):
-            has_begun.set()
-            await has_lock.wait()
-            await super().restart()
-
-        async def stop(self):
-            async with lock:
-                has_lock.set()
-                await super().stop()
-
-    async def main():
-        await (etcd := Locking()).start()
-        check = asyncio.create_task(asyncio.to_thread(check_history, [Restart()], etcd))
-        await has_begun.wait()
-        await etcd.stop()
-        await check
-        assert not etcd.is_running
-
-    monkeypatch.setattr("miniet.embedded.async_server._RESTART_WAIT_S", 0.01)
-    has_begun, has_lock, lock = asyncio.Event(), asyncio.Event(), asyncio.Lock()
-    asyncio.run(main())
-
-
 def test_restart_gives_up_if_the_event_loop_has_stopped(monkeypatch):
     monkeypatch.setattr("miniet.embedded.async_server._LOOP_POLL_S", 0)
     with asyncio.Runner() as runner:

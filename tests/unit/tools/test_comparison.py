@@ -40,13 +40,15 @@ Memory
   peak in this stage            461.3         376.3
 Disk
   backend                        50.0          50.0
+    of which in use              48.0          48.0
   WAL                           122.0         122.0
 The toy node, measured
   raft log                      200.0         200.0
   watchers                        0.4           0.0
   mapped backend                 80.0           1.0
   peak of temporary objects       2.0           2.0
-  backend on disk                50.0          50.0"""
+  backend on disk                50.0          50.0
+    of which in use              48.0          48.0"""
 FACTS_TABLE = """\
 etcd 3.6.14, MiB       stage      stage
 Memory
@@ -75,7 +77,8 @@ def etcd(**mib):
     rss = sum(sizes.values())
     sizes |= {"RSS": rss, "peak in this stage": rss + 10 * MIB}
     sizes |= {"backend": 50 * MIB, "WAL": 122 * MIB}
-    return EtcdReading(0, rss, rss, 0, 50 * MIB, sizes["mapped backend"], sizes)
+    files = (50 * MIB, sizes["mapped backend"])
+    return EtcdReading(0, rss, rss, 0, *files, sizes, False, 0, 48 * MIB, 0, 0, 0)
 
 
 def node(temporary=2, **mib):
@@ -83,7 +86,9 @@ def node(temporary=2, **mib):
     heap = {name: sizes[name] for name in ON_HEAP}
     files = {"backend": 50 * MIB, "mapped backend": sizes["mapped backend"]}
     measured = NodeSizes(heap | files, EtcdSizes(heap, "3.6.14"))
-    return NodeReading(0, 0, 0, *files.values(), measured, temporary * MIB)
+    return NodeReading(
+        0, 0, 0, *files.values(), measured, temporary * MIB, 48 * MIB, 0, 0, 0
+    )
 
 
 def table(*stages):
@@ -154,18 +159,10 @@ def test_without_etcd_the_estimate_replaces_its_rows():
     assert re.search(r"no etcd ran\)\n  raft log +0.0\n  keyIndex +7.0\nThe", text)
 
 
-def test_readings_can_be_hashed_copied_and_built_without_sizes():
+def test_readings_can_be_hashed_and_copied():
     stage = Stage("one", node(log=1), etcd(log=1))
     assert {stage} == {pickle.loads(pickle.dumps(stage))}
     assert asdict(stage)["etcd"]["sizes"]["raft log"] == MIB
-    plain = Stage("one", NodeReading(1, 2, 3, MIB, 5), EtcdReading(1, 2, 3, 4, 5, 6))
-    assert re.search(r"backend on disk +1.0", table(plain))
-
-
-def test_reading_that_0_16_pickled_gets_the_defaults_of_the_new_fields():
-    reading = object.__new__(EtcdReading)
-    reading.__setstate__([1, 2, 3, 4, 5, 6])
-    assert reading == EtcdReading(1, 2, 3, 4, 5, 6)
 
 
 def test_sub_rows_and_counts_follow_their_rows():

@@ -1,7 +1,5 @@
 """Watchers share batches, encodings and reads; stalled streams cause no work."""
 
-import pytest
-
 from miniet.common.steps import Work
 from tests.support.small_steps import small_steps
 from tests.support.watch_rig import Rig
@@ -58,16 +56,6 @@ def test_each_write_uses_up_the_time_slice_while_a_stream_buffer_is_filling_up()
     assert costs == [0, 0, 7, 7, 7, 7, 7, 0, 0, 0]
 
 
-@pytest.mark.parametrize("method", ["collect", "flush"])
-def test_deprecated_collect_methods_warn_and_do_not_delay_events(method):
-    rig = Rig()
-    client = client_of(rig)
-    with pytest.deprecated_call():
-        getattr(rig.watch, method)()
-    rig.put(b"a")
-    assert sizes(client) == [1]
-
-
 def test_shared_batch_does_not_grow_after_a_watcher_has_taken_it():
     rig = Rig()
     rig.put(b"a")
@@ -81,14 +69,6 @@ def test_shared_batch_does_not_grow_after_a_watcher_has_taken_it():
     for client in clients:
         client.read()
         client.check_complete()
-
-
-def test_take_method_still_accepts_the_deprecated_shared_argument():
-    rig = Rig()
-    stream = client_of(rig).stream
-    rig.put(b"a")
-    with pytest.deprecated_call():
-        assert len(stream.take(5, shared={})) == 1
 
 
 def test_nearly_synced_watcher_does_not_wait_for_a_far_behind_watcher():

@@ -7,7 +7,7 @@ check `OPERATIONS` before they blame a structure.
 """
 
 from miniet.diagnosis.doctor.operations.maintenance import BACKUP, DEFRAGMENTATION
-from miniet.diagnosis.doctor.operations.model import Activity, Operation
+from miniet.diagnosis.doctor.operations.model import Operation
 from miniet.diagnosis.doctor.operations.replication import SLOW_PEER, SNAPSHOT_SEND
 from miniet.diagnosis.doctor.operations.responses import (
     DELETES,
@@ -31,4 +31,4 @@ OPERATIONS = {
 """The operations that use Go's heap. If the evidence is equal, an earlier one is the
 likelier cause. `BACKUP` is not listed, because it uses only the page cache."""
 
-__all__ = ["BACKUP", "OPERATIONS", "Activity", "Operation"]
+__all__ = ["BACKUP", "OPERATIONS", "Operation"]

@@ -10,7 +10,6 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from miniet.compat.deprecated import keep_old_names
 from miniet.diagnosis.evidence.deployment import of_labels
 from miniet.diagnosis.evidence.etcd_flags import DISTINCTIVE, Settings
 from miniet.diagnosis.evidence.formats.commands import (
@@ -288,6 +287,3 @@ def _at(document: Any, *path: str) -> Any:
 
 def _scalar(value: Any) -> str:
     return str(value) if isinstance(value, str | int | float) else ""
-
-
-keep_old_names(globals())

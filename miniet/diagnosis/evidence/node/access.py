@@ -9,8 +9,6 @@ from contextlib import suppress
 from pathlib import PurePosixPath
 from typing import Protocol
 
-from miniet.compat.deprecated import keep_old_names
-
 PROC = PurePosixPath("/proc")
 
 
@@ -63,6 +61,3 @@ def text_of(node: HostFiles, path: PurePosixPath) -> str:
         return node.read(path)
     except OSError:
         return ""
-
-
-keep_old_names(globals())

@@ -204,11 +204,6 @@ def owner_of(
     return owner
 
 
-def component_of(frames: list[str]) -> GoComponent:
-    """Return the component of a call stack whose allocating function is first."""
-    return owner_of(HeapStack(frames=frames)).component
-
-
 @dataclass(frozen=True, slots=True)
 class GoProfile:
     """A heap profile, summed by component."""

@@ -12,7 +12,6 @@ from miniet.diagnosis.report.document import (
     Block,
     Command,
     Facts,
-    Figure,
     Heading,
     Paragraph,
 )
@@ -54,9 +53,6 @@ def _block(block: Block) -> str:
                 f'<div class="command"><pre>{escape(text)}</pre>'
                 '<button type="button" class="copy">Copy</button></div>'
             )
-        case Figure(svg, caption):
-            note = f"<figcaption>{escape(caption)}</figcaption>"
-            return f"<figure>{svg}{note}</figure>"
         case BarChart():
             return _bar_chart(block)
         case Sheet():

@@ -2,7 +2,7 @@
 
 import pytest
 
-from miniet.diagnosis.evidence.profiles.components import GoProfile, component_of
+from miniet.diagnosis.evidence.profiles.components import GoProfile, HeapStack, owner_of
 from miniet.memory.components import GoComponent
 
 ETCD = "go.etcd.io/etcd/"
@@ -130,7 +130,7 @@ heap profile: 3: 1200 [9: 9000] @ heap/1048576
 def test_allocation_is_attributed_to_the_first_frame_matching_a_rule(
     component: str, frames: list[str]
 ) -> None:
-    assert component_of(frames) == component
+    assert owner_of(HeapStack(frames=frames)).component == component
 
 
 def test_sampled_sizes_are_scaled_up_per_stack() -> None:

@@ -71,9 +71,7 @@ def _diagnosed(
     evidence = Evidence(capture=stage.capture)
     evidence = on_host(evidence) if is_on_host else evidence
     found = diagnose(evidence, endpoint=endpoint, access=f"--endpoints={endpoint}")
-    return text.write(
-        doctor_page(stage.capture, found, stage.prediction, where=endpoint)
-    )
+    return text.write(doctor_page(stage.capture, found, where=endpoint))
 
 
 def _keys() -> str:

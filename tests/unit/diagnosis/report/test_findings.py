@@ -10,7 +10,6 @@ from miniet.diagnosis.doctor.finding import Finding
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
 from miniet.memory.health import Alarm
-from miniet.memory.predict.prediction import Prediction
 from tests.unit.diagnosis.report.ill_members import (
     AT_QUOTA,
     COMPACT,
@@ -30,7 +29,7 @@ from tests.unit.diagnosis.report.ill_members import (
     capture,
     health,
 )
-from tests.unit.diagnosis.report.records import START_S, prediction, traced
+from tests.unit.diagnosis.report.records import START_S, traced
 
 WITHOUT_HOST = {
     "the memory limit": "--memory-limit",
@@ -38,17 +37,15 @@ WITHOUT_HOST = {
 }
 
 
-def found(reading: Capture, prediction: Prediction | None = None) -> list[Finding]:
+def found(reading: Capture) -> list[Finding]:
     """What there is to change."""
     access = "--endpoints=db:2379"
-    return list(
-        diagnose(reading, prediction, endpoint="db:2379", access=access).findings
-    )
+    return list(diagnose(reading, endpoint="db:2379", access=access).findings)
 
 
-def only(counts: Counts, *rest: Prediction, **fields: object) -> Finding:
+def only(counts: Counts, **fields: object) -> Finding:
     """The one finding of such a server."""
-    [finding] = found(capture(counts, **fields), *rest)
+    [finding] = found(capture(counts, **fields))
     return finding
 
 
@@ -168,7 +165,7 @@ def test_unknown_quota_is_listed_as_not_checked() -> None:
 
 def test_doctor_lists_a_check_as_skipped_if_its_input_is_unavailable() -> None:
     reading = capture(IDLE, unseen=("range_response_bytes_max", "wal_pending_bytes"))
-    assert diagnose(reading, prediction(0.0, 0.0)).not_judged == [
+    assert diagnose(reading).not_judged == [
         *WITHOUT_HOST.items(),
         ("large ranges", "range_response_bytes_max"),
     ]

@@ -6,7 +6,7 @@ import pytest
 from matplotlib.text import Text
 
 from miniet.diagnosis.doctor.parts import Part
-from miniet.diagnosis.report import plot, series
+from miniet.diagnosis.report import plot
 from miniet.diagnosis.report.run import Chart, Series, Variant
 from miniet.diagnosis.report.series import Moment, component_growth, moments
 from miniet.memory.counts import Counts
@@ -71,15 +71,6 @@ def _texts(run):
         {text.get_text() for text in canvas.findobj(Text)}
         for _, canvas in plot.drawings(run)
     ]
-
-
-@pytest.mark.extended
-def test_deprecated_plotting_functions_emit_a_warning_but_still_work():
-    loaded = real_run().variants[0].stages[1].capture
-    with pytest.deprecated_call():
-        assert ">loaded<" in plot.figures(real_run())[0].svg
-    with pytest.deprecated_call():
-        assert series.split(loaded)[series.PartOf.FREED] == 1012 * MIB
 
 
 def test_experiment_without_variants_has_no_plots() -> None:

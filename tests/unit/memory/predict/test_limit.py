@@ -122,4 +122,3 @@ def test_uncompacted_history_raises_the_defragmentation_peak() -> None:
     dear, cheap = (limit_after(replace(load, compact=done)) for done in (False, True))
     assert dear.largest.situation is Situation.DEFRAGMENTATION
     assert dear.limit_bytes > 2 * cheap.limit_bytes
-    assert dear.compacting_saved_bytes == dear.paging_saved_bytes == 0

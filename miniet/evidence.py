@@ -1,0 +1,27 @@
+"""Collects facts about an etcd member, for `miniet.diagnose`.
+
+    evidence = miniet.evidence.collect("localhost:2379")
+    evidence = miniet.evidence.collect("metrics.txt", "heap.pb.gz", "etcd.log")
+
+The package `miniet.diagnosis.evidence` has the implementation.
+"""
+
+from miniet.diagnosis.evidence import (
+    Evidence,
+    EvidenceError,
+    Prometheus,
+    collect,
+    collect_members,
+    read_capture,
+    set_tracing,
+)
+
+__all__ = [
+    "Evidence",
+    "EvidenceError",
+    "Prometheus",
+    "collect",
+    "collect_members",
+    "read_capture",
+    "set_tracing",
+]
