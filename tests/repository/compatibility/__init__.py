@@ -1,4 +1,4 @@
-"""Programs written against a release keep working, and its data still opens.
+"""Programs that follow the last release's manual work, and every release's data opens.
 
-`releases/` holds what each release offered and wrote; `record.py` adds a release.
+`releases/` holds what each release wrote; `record.py` adds a release.
 """

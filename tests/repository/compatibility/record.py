@@ -1,7 +1,8 @@
-"""Records the data that the installed miniet stores, in `releases/NAME`.
+"""Records a release: the data that the installed miniet stores, and its manual.
 
-    cd tests/repository && RELEASE_VENV/bin/python -m compatibility.record NAME
+    cd tests/repository && RELEASE_VENV/bin/python -m compatibility.record COMMIT
 
+It writes `releases/COMMIT/data.tar.xz`, and replaces `manual.tar.xz`.
 It needs GNU tar and cp, to store the 64 MB WAL segments as sparse files.
 
 Three steps remain afterwards:
@@ -13,6 +14,7 @@ Three steps remain afterwards:
 """
 
 import json
+import lzma
 import subprocess
 import sys
 from contextlib import chdir
@@ -58,7 +60,7 @@ def _write_evidence():
 
 
 def _write_cluster():
-    from miniet.embedded.cluster.cluster import Address
+    from miniet.embedded.cluster.layout import Address
 
     # Below the range of `free_ports`, so that no other test takes these ports.
     addresses = [Address(f"m{n}", 9730 + n, 9740 + n) for n in (1, 2, 3)]
@@ -74,15 +76,21 @@ def _write_cluster():
         return client.state()
 
 
+def _write_manual(commit):
+    here = Path(__file__).absolute().parent
+    command = ["git", "archive", commit, "README.md", "docs/*.md"]
+    pages = subprocess.check_output(command, cwd=here.parents[2])
+    (here / "manual.tar.xz").write_bytes(lzma.compress(pages))
+
+
 def main(name):
+    _write_manual(name)
     target = Path(__file__).absolute().with_name("releases") / name
     target.mkdir(exist_ok=True)
     with TemporaryDirectory() as scratch, chdir(scratch):
         states = dict(_write_directories())
-        if hasattr(miniet, "Cluster"):
-            states["cluster"] = _write_cluster()
-        if hasattr(miniet, "diagnose"):
-            _write_evidence()
+        states["cluster"] = _write_cluster()
+        _write_evidence()
         Path("states.json").write_text(json.dumps(states))
         assert outputs.run("lab run write-path --scale=0.01 --out=lab").exit_code == 0
         Path("lab/run.json").rename("run.json")
