@@ -6,9 +6,12 @@ Reports, captures, recordings and snapshots hold key names, client addresses or 
 import os
 import shutil
 import stat
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
 from typing import IO, Any, Final
 
-from miniet.common.system import IS_UNIX
+from miniet.common.system import IS_UNIX, sync_file
 
 _MODE: Final = 0o600
 
@@ -31,6 +34,30 @@ def write_private(path: str | os.PathLike[str], text: str) -> None:
     """Write a whole text file; see `open_private`."""
     with open_private(path) as file:
         file.write(text)
+
+
+@contextmanager
+def replace_private(
+    path: Path, partial: Path, sync: Callable[[int], None] | None = sync_file
+) -> Iterator[IO[bytes]]:
+    """Write a file that replaces `path` atomically when the block succeeds.
+
+    The directory is not synced. After an `OSError`, `partial` is removed.
+
+    Args:
+        partial: the file's name until then, on the same file system.
+        sync: called with the descriptor of the complete file.
+    """
+    try:
+        with open_private(partial, "wb") as file:
+            yield file
+            file.flush()
+            if sync:
+                sync(file.fileno())
+        os.replace(partial, path)
+    except OSError:
+        partial.unlink(missing_ok=True)
+        raise
 
 
 def copy_private(source: os.PathLike[str], target: os.PathLike[str]) -> None:

@@ -1,9 +1,8 @@
 """Moves data into and out of an embedded server without a connection."""
 
 import asyncio
-import os
 from collections.abc import Iterable, Mapping
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any, AnyStr
@@ -14,8 +13,7 @@ from miniet.backend import import_bolt_file, is_bolt_file, open_tree_file
 from miniet.common import schema
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.keys import prefix_range, to_bytes
-from miniet.common.private_files import copy_private, open_private
-from miniet.common.system import sync_file
+from miniet.common.private_files import copy_private, replace_private
 from miniet.embedded.arguments import decode_pairs, encode_pairs
 from miniet.errors import DataError, RequestError
 from miniet.pb import rpc_pb2
@@ -108,14 +106,16 @@ class RootClient:
         method = "/etcdserverpb.Maintenance/Snapshot"
         parts = self._local.stream(_RootCall(), method, rpc_pb2.SnapshotRequest())
         try:
-            with TemporaryDirectory(parent=str(path.parent)) as directory:
+            with (
+                TemporaryDirectory(parent=str(path.parent)) as directory,
+                ExitStack() as stack,
+            ):
                 partial = Path(directory, "snapshot")
-                with await asyncio.to_thread(open_private, partial, "wb") as file:
-                    async for part in parts:
-                        file.write(part.blob)
-                    file.flush()
-                    await asyncio.to_thread(sync_file, file.fileno())
-                os.replace(partial, path)
+                file = stack.enter_context(replace_private(path, partial))
+                async for part in parts:
+                    file.write(part.blob)
+                # Closing syncs the file, which must not block the event loop.
+                await asyncio.to_thread(stack.pop_all().close)
         except OSError as error:
             raise OSError(error.errno, error.strerror, str(path)) from None
         finally:

@@ -14,7 +14,7 @@ from typing import Final
 from miniet.clock import monotonic
 from miniet.common.checksum import crc32c
 from miniet.common.directories import DIRECTORY_MODE, sync_directory
-from miniet.common.private_files import open_private
+from miniet.common.private_files import replace_private
 from miniet.common.protowire import fields, varint
 from miniet.common.system import sync_data
 from miniet.common.terminal import get_logger
@@ -85,15 +85,8 @@ class SnapshotFiles:
         self._directory.mkdir(DIRECTORY_MODE, parents=True, exist_ok=True)
         path = self._directory / snapshot_name(snapshot.term, snapshot.index)
         building = path.with_name(path.name + ".tmp")
-        try:
-            with open_private(building, "wb") as file:
-                file.write(content)
-                file.flush()
-                self._sync_file(file.fileno())
-            building.rename(path)
-        except OSError:
-            building.unlink(missing_ok=True)
-            raise
+        with replace_private(path, building, self._sync_file) as file:
+            file.write(content)
         if self._sync:
             sync_directory(self._directory)
         return path

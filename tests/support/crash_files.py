@@ -32,6 +32,7 @@ WRITING = (
     "posix_fallocate",
     "link",
     "rename",
+    "replace",
     "unlink",
     "mkdir",
 )

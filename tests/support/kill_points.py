@@ -17,7 +17,7 @@ from unittest.mock import patch
 from miniet.common import steps
 from tests.support.crash_files import SYNCING, WRITING
 
-_OS_CALLS = (*WRITING, *SYNCING, "open", "replace", "remove", "rmdir", "write")
+_OS_CALLS = (*WRITING, *SYNCING, "open", "remove", "rmdir", "write")
 _CALLS = ("builtins.open", "io.open", *(f"os.{n}" for n in _OS_CALLS if hasattr(os, n)))
 _open = open  # not intercepted
 

@@ -1,6 +1,5 @@
 """`ApiLink`: the controls that etcd's own API allows, for a real etcd."""
 
-import os
 import ssl
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
@@ -10,8 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from miniet.common.directories import TemporaryDirectory
-from miniet.common.private_files import open_private
-from miniet.common.system import sync_file
+from miniet.common.private_files import replace_private
 from miniet.embedded.cluster import status
 from miniet.embedded.gate_faults import GateFaults
 from miniet.embedded.hosting.link import Link
@@ -126,13 +124,11 @@ class _Api:
         return revision
 
     def save(self, path: Path) -> None:
-        with TemporaryDirectory(parent=str(path.parent)) as directory:
-            partial = Path(directory, "snapshot")
-            with open_private(partial, "wb") as file:
-                file.writelines(part.blob for part in self._client.snapshot())
-                file.flush()
-                sync_file(file.fileno())
-            os.replace(partial, path)
+        with (
+            TemporaryDirectory(parent=str(path.parent)) as directory,
+            replace_private(path, Path(directory, "snapshot")) as file,
+        ):
+            file.writelines(part.blob for part in self._client.snapshot())
 
     def capture(self, label: str) -> "Capture":
         from miniet.diagnosis.evidence import read_capture

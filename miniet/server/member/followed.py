@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from miniet.common.directories import sync_directory
-from miniet.common.private_files import open_private
+from miniet.common.private_files import replace_private
 from miniet.common.system import sync_file
 from miniet.errors import DataError
 from miniet.releases import Release, oldest_of, release_of
@@ -77,12 +77,8 @@ class FollowedRelease:
         return self.release.name if self.release else "none"
 
     def _save(self, release: Release) -> None:
-        new = self._path.with_suffix(".tmp")
-        with open_private(new) as file:
-            file.write(f"{release.name}\n")
-            file.flush()
-            if self._is_durable:
-                sync_file(file.fileno())
-        new.replace(self._path)
+        sync = sync_file if self._is_durable else None
+        with replace_private(self._path, self._path.with_suffix(".tmp"), sync) as file:
+            file.write(f"{release.name}\n".encode())
         if self._is_durable:
             sync_directory(self._path.parent)

@@ -7,6 +7,7 @@ leases and names on every call, and leaves no operation running.
 import asyncio
 import base64
 import errno
+import os
 import socket
 from contextlib import closing, contextmanager, suppress
 from ipaddress import IPv4Address
@@ -222,7 +223,7 @@ def full_disk(rig, count):
     for place in ((defragment, "_batches"), (Path, "rename")):
         with failing_once(*place, when=lambda first, *_: ".snap" not in str(first)):
             rig.api.refusal("Defragment")
-    with failing_once(Path, "rename", when=lambda path, _: ".snap" in path.name):
+    with failing_once(os, "replace", when=lambda path, _: ".snap" in path.name):
         rig.truncate()
 
 

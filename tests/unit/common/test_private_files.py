@@ -5,7 +5,7 @@ import stat
 
 import pytest
 
-from miniet.common.private_files import open_private, write_private
+from miniet.common.private_files import open_private, replace_private, write_private
 
 
 def mode_of(path):
@@ -52,3 +52,25 @@ def test_file_that_cannot_be_made_private_is_unchanged(tmp_path, monkeypatch):
     with pytest.raises(PermissionError, match=r"make the file private.*theirs"):
         write_private(path, "key names")
     assert path.read_text() == "old text"
+
+
+def test_replacement_is_complete_and_synced_before_it_takes_effect(tmp_path):
+    path, partial, synced = tmp_path / "file", tmp_path / "partial", []
+    path.write_bytes(b"old")
+
+    def sync(fd):
+        synced.append((os.fstat(fd).st_size, path.read_bytes()))
+
+    with replace_private(path, partial, sync) as file:
+        file.write(b"newer")
+    assert synced == [(5, b"old")]
+    assert (path.read_bytes(), mode_of(path)) == (b"newer", 0o600)
+    assert os.listdir(tmp_path) == ["file"]
+
+
+def test_failed_replacement_leaves_only_the_old_file(tmp_path):
+    path = tmp_path / "file"
+    path.write_bytes(b"old")
+    with pytest.raises(OSError, match="full"), replace_private(path, tmp_path / "new"):
+        raise OSError("full")
+    assert (path.read_bytes(), os.listdir(tmp_path)) == (b"old", ["file"])
