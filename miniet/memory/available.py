@@ -22,9 +22,14 @@ def available_memory_bytes(root: Path = Path("/")) -> int | None:
     """
     found = []
     with suppress(OSError, KeyError, ValueError):
-        found.append(_table(root / "proc/meminfo")["MemAvailable:"] * 1024)
+        found.append(meminfo_bytes("MemAvailable", root))
         found += _cgroup_headroom(root)
     return min(found, default=None)
+
+
+def meminfo_bytes(name: str, root: Path = Path("/")) -> int:
+    """Return a size from `/proc/meminfo`, or raise `OSError` or `KeyError`."""
+    return _table(root / "proc/meminfo")[f"{name}:"] * 1024
 
 
 def _cgroup_headroom(root: Path) -> Iterator[int]:

@@ -28,9 +28,9 @@ _FIGURE = re.compile(
 # Matches a record of `smaps`: a line that begins with the mapping's address range and
 # ends with its path, and then one field per line.
 _MAPPING = re.compile(r"^([\da-f]+)-([\da-f]+) [^/\n]*(.*)(?:\n[A-Z].*)*", re.MULTILINE)
-# Matches an established socket (state 01) in /proc/net/tcp. The groups are its local
-# address, its local port, and its remote address with the port.
-_ESTABLISHED = re.compile(r": (\w+):(\w+) (\S+) 01 ")
+# States of Linux's include/net/tcp_states.h, in hex
+ESTABLISHED = "01"
+LISTEN = "0A"
 _RESET_PEAK = "5"  # CLEAR_REFS_MM_HIWATER_RSS of Linux's fs/proc/task_mmu.c
 
 
@@ -141,9 +141,19 @@ def connection_count(ports: Collection[int], pid: int | None = None) -> int | No
         text = "".join(file.read_text() for file in files)
     except OSError:
         return None
+    return len({row[:2] for row in tcp_rows(text, ESTABLISHED, ports)})
+
+
+def tcp_rows(text: str, state: str, ports: Collection[int]) -> list[tuple[str, ...]]:
+    """Return the sockets of `/proc/net/tcp` in `state` with one of the local `ports`.
+
+    Each has four fields as printed: local address, remote address, send queue, inode.
+    """
+    port = "|".join(f"{each:04X}" for each in ports)
+    row = rf": (\w+:(?:{port})) (\S+) {state} (\w+):\w+(?: +\S+){{4}} +(\d+)"
     # The kernel may list a socket twice if other sockets open or close during the read.
-    sockets = set(_ESTABLISHED.findall(text))
-    return sum(int(port, 16) in ports for _, port, _ in sockets)
+    found = {(*each[:2], each[3]): each for each in re.findall(row, text)}
+    return [*found.values()]
 
 
 def _read_maps(

@@ -4,10 +4,11 @@ import os
 import platform
 import shutil
 import tempfile
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from miniet.memory.available import available_memory_bytes
+from miniet.memory.available import available_memory_bytes, meminfo_bytes
 from miniet.memory.predict.planned_member import pair_bytes
 from miniet.tools.lab.errors import LabError
 
@@ -15,7 +16,6 @@ GIB = 1 << 30
 _KEY_BYTES_MAX = 256
 _COPY_FACTOR, _SPARE_BYTES = 1.5, 16 << 20
 """Room for the pages that commits copy, and for the smallest workload of a scenario."""
-_MEMINFO = Path("/proc/meminfo")
 _CPUINFO = Path("/proc/cpuinfo")
 
 
@@ -74,8 +74,8 @@ def describe() -> str:
     parts = [platform.system(), platform.release(), _processor()]
     if count := os.cpu_count():
         parts.append(f"{count} CPUs")
-    if total := _meminfo("MemTotal"):
-        parts.append(f"{total / GIB:.0f} GiB")
+    with suppress(OSError, KeyError):
+        parts.append(f"{meminfo_bytes('MemTotal') / GIB:.0f} GiB")
     parts.append(f"{platform.python_implementation()} {platform.python_version()}")
     return ", ".join(part for part in parts if part)
 
@@ -87,15 +87,6 @@ def _processor() -> str:
         return platform.machine()
     names = (line.partition(":")[2] for line in lines if line.startswith("model name"))
     return next(names, platform.machine()).strip()
-
-
-def _meminfo(name: str) -> int | None:
-    try:
-        lines = _MEMINFO.read_text().splitlines()
-    except OSError:
-        return None
-    found = (line for line in lines if line.startswith(f"{name}:"))
-    return next((int(line.split()[1]) * 1024 for line in found), None)
 
 
 def _gib(size: int) -> str:

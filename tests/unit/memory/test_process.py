@@ -19,6 +19,7 @@ from miniet.memory.process import (
     read_mapped_bytes,
     read_process,
     reset_peak,
+    tcp_rows,
 )
 
 MIB = 1 << 20
@@ -255,3 +256,19 @@ def test_each_connection_to_a_given_port_is_counted_once(
         for each in [*clients, *accepted]:
             each.close()
         assert connection_count([port]) == 0
+
+
+def test_tcp_rows_are_selected_by_state_and_local_port_and_listed_once() -> None:
+    def row(local: str, remote: str, state: str, inode: int) -> str:
+        rest = f"0000001F:00000002 02:000A7D61 00000000  1000        0 {inode} 1 0 20\n"
+        return f"   7: 0100007F:{local} 0200007F:{remote} {state} {rest}"
+
+    text = (
+        row("094B", "0000", "0A", 1)
+        + row("094B", "C001", "01", 2) * 2
+        + row("C001", "094B", "01", 3)
+    )
+    assert tcp_rows(text, process.ESTABLISHED, [1, 2379]) == [
+        ("0100007F:094B", "0200007F:C001", "0000001F", "2")
+    ]
+    assert [each[3] for each in tcp_rows(text, process.LISTEN, [2379])] == ["1"]

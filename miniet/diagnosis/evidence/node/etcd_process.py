@@ -19,7 +19,8 @@ from miniet.client.errors import ClientError
 from miniet.diagnosis.evidence.etcd_flags import Settings
 from miniet.diagnosis.evidence.model import Form
 from miniet.diagnosis.evidence.node.access import LOCAL, PROC, HostFiles
-from miniet.diagnosis.evidence.node.sockets import LISTEN, tcp_sockets
+from miniet.diagnosis.evidence.node.sockets import tcp_sockets
+from miniet.memory.process import LISTEN
 
 POD_VARIABLE = "KUBERNETES_SERVICE_HOST"
 """An environment variable that the kubelet sets in every container."""

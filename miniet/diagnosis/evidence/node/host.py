@@ -7,7 +7,8 @@ from pathlib import PurePath, PurePosixPath
 from miniet.diagnosis.evidence.model import Cgroup, ClientSockets, ProcessFacts
 from miniet.diagnosis.evidence.node.access import LOCAL, PROC, HostFiles, text_of
 from miniet.diagnosis.evidence.node.etcd_process import EtcdProcess
-from miniet.diagnosis.evidence.node.sockets import ESTABLISHED, tcp_sockets
+from miniet.diagnosis.evidence.node.sockets import tcp_sockets
+from miniet.memory.process import ESTABLISHED
 
 _CLIENTS_MAX = 20
 _UNLIMITED_BYTES = 1 << 62

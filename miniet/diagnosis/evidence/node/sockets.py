@@ -6,10 +6,7 @@ from dataclasses import dataclass
 from ipaddress import IPv6Address, ip_address
 
 from miniet.diagnosis.evidence.node.access import PROC, HostFiles, text_of
-
-# States of Linux's include/net/tcp_states.h, in hex
-ESTABLISHED = "01"
-LISTEN = "0A"
+from miniet.memory.process import tcp_rows
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,16 +23,12 @@ def tcp_sockets(
     node: HostFiles, pid: int, state: str, ports: Collection[int]
 ) -> list[TcpSocket]:
     """Return the sockets that are in `state` and have one of `ports` as local port."""
-    # The kernel may list a socket twice if other sockets open or close during the read.
-    found: dict[tuple[str, str, str], TcpSocket] = {}
-    for table in ("tcp", "tcp6"):
-        for line in text_of(node, PROC / str(pid) / "net" / table).splitlines()[1:]:
-            _, local, remote, own_state, queues, _, _, _, _, inode, *_ = line.split()
-            if own_state == state and int(local.partition(":")[2], 16) in ports:
-                queued = int(queues.partition(":")[0], 16)
-                socket = TcpSocket(_host(local), _host(remote), queued, inode)
-                found[local, remote, inode] = socket
-    return [*found.values()]
+    folder = PROC / str(pid) / "net"
+    text = "\n".join(text_of(node, folder / table) for table in ("tcp", "tcp6"))
+    return [
+        TcpSocket(_host(local), _host(remote), int(queued, 16), inode)
+        for local, remote, queued, inode in tcp_rows(text, state, ports)
+    ]
 
 
 def _host(text: str) -> str:
