@@ -10,6 +10,7 @@ from typing import Any
 from miniet.diagnosis.evidence.endpoint.samples import common_prefix
 from miniet.diagnosis.evidence.key_sizes import key_text, prefix_of
 from miniet.diagnosis.evidence.model import RequestGroup
+from miniet.server.settings.durations import NS_PER_S, parse_duration_ns
 
 GROUPS_MAX = 200
 _TRACKED_MAX = 20_000
@@ -37,8 +38,7 @@ _METHODS = {"put": "Put", "txn": "Txn", "delete_range": "DeleteRange", "range": 
 _RPCS = {f"/etcdserverpb.KV/{method}": method for method in _METHODS.values()}
 _RESPONSE = re.compile(r"(?:range_response_count:(\d+) )?size:(\d+)")
 _VALUE_SIZE = re.compile(r"value_size: ?(\d+)")
-_DURATION = re.compile(r"([\d.]+)([^\d.]+)")
-_UNITS_S = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 1e-3, "ns": 1e-9}
+_MICROSECONDS = re.compile(r"(?<=\d)[^\d.hmns][^.]*s$")
 _TEXT_SLOW = re.compile(
     rf"(read-only range )?request {_QUOTED}(?: with result {_QUOTED})? "
     r"took too long \(([^)]*)\)"
@@ -270,16 +270,14 @@ def _unquoted(text: str) -> bytes:
 
 
 def _seconds(duration: str | float) -> float:
-    """Convert a Go duration, such as `1m2.5s`, to seconds.
+    """Convert a Go duration, such as `1m2.5s`, to seconds; 0 if it is invalid.
 
     An unknown unit is taken as microseconds, because the `µ` in `µs` is often garbled
     when a log is re-encoded.
     """
     if not isinstance(duration, str):
         return float(duration)
-    if duration.endswith("ms"):  # Go never combines ms with another unit
-        return float(duration[:-2]) / 1000
-    total = 0.0
-    for number, unit in _DURATION.findall(duration, 0, 40):
-        total += float(number) * _UNITS_S.get(unit, 1e-6)
-    return total
+    try:
+        return parse_duration_ns(_MICROSECONDS.sub("us", duration[:40])) / NS_PER_S
+    except ValueError:
+        return 0.0

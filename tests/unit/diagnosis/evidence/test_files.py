@@ -272,6 +272,23 @@ def test_gzip_bombs_and_deeply_nested_archives_are_rejected(monkeypatch):
         read(data)
 
 
+@pytest.mark.parametrize(
+    ("logged", "seconds"),
+    [
+        ("1h1m2.5s", 3662.5),
+        ("123.5ms", 0.1235),
+        ("900ns", 9e-7),
+        ("250.5µs", 0.0002505),
+        ("250.5Âµs", 0.0002505),
+        ("250.5?s", 0.0002505),
+        ("", 0),
+    ],
+)
+def test_logged_duration_is_read_even_with_a_garbled_micro_sign(logged, seconds):
+    (group,) = read(texts.listing(1).replace("2.5s", logged)).log.requests
+    assert (group.count, group.duration_s) == (1, seconds)
+
+
 def test_yaml_aliases_are_not_expanded():
     levels = "".join(f"a{n + 1}: &a{n + 1} [*a{n}, *a{n}]\n" for n in range(60))
     assert read(f"a0: &a0 [x]\n{levels}{POD}").identity.name == "one"
