@@ -524,7 +524,7 @@ def _read_counts(
 ) -> _Captured:
     """Load a JSON file: a capture with its profile and flags, or only counts."""
     document = load_json(file)
-    if isinstance(document, dict) and document.get("format") == FORMAT:
+    if isinstance(document, dict) and document.get("format") == FORMAT.name:
         evidence = Evidence(capture=read_files(str(file)))
         return _Captured.of(evidence, file.name, name, flags, peer_count)
     try:

@@ -26,7 +26,13 @@ _TRACER_MODULES = (
 # `_CONTROL_LIBRARIES` and `_SERVER_LIBRARIES` are safe to import early. Importing them
 # does not make protobuf select its implementation (native or pure Python), so a test
 # can still select one.
-_CONTROL_LIBRARIES = ("crc32c", "google._upb._message", "grpc._channel", "lmdb")
+_CONTROL_LIBRARIES = (
+    "crc32c",
+    "google._upb._message",
+    "grpc._channel",
+    "lmdb",
+    "msgspec",
+)
 _SERVER_LIBRARIES = ("bcrypt", "httptools", "trustme", "uvloop", "websockets.speedups")
 _PROTOBUF_CHOICE = "google.protobuf.internal.api_implementation"
 _PROTOBUF_USERS = (

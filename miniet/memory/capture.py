@@ -1,28 +1,23 @@
 """`Capture`: a member's memory at one moment, to be shown, saved and compared."""
 
-import json
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
-from pathlib import Path
 from typing import Any, Self
 
-from miniet.common.private_files import write_private
 from miniet.common.terminal import escape
 from miniet.common.units import counted, size
-from miniet.memory import records
 from miniet.memory.counts import Counts
 from miniet.memory.files import Files
 from miniet.memory.go_memory import GoMemory
 from miniet.memory.health import Health
 from miniet.memory.process import ProcessMemory
+from miniet.memory.records import Format
 from miniet.memory.traced import Traced
 from miniet.releases import ARTICLE_RELEASE
 
-FORMAT = "miniet capture"
-VERSION = 1
-"""Version of the JSON format; readers reject unknown versions."""
+FORMAT = Format("miniet capture", 1, "miniet memory capture")
 
 
 class Source(StrEnum):
@@ -122,7 +117,7 @@ class Capture:
 
     def to_json(self) -> dict[str, Any]:
         """Return a dict for `json.dumps`, with `format`, `version` and all fields."""
-        return {"format": FORMAT, "version": VERSION, **records.to_json(self)}
+        return FORMAT.to_json(self)
 
     @classmethod
     def from_json(cls, document: Any) -> Self:
@@ -132,17 +127,7 @@ class Capture:
             ValueError: the document is not a capture, has an unsupported version, or
                 has an invalid field, which the message names.
         """
-        if not isinstance(document, dict) or document.get("format") != FORMAT:
-            raise ValueError(
-                "this is not a capture file; create one with `miniet memory capture`"
-            )
-        version = document.get("version")
-        if version != VERSION:
-            raise ValueError(
-                f"unsupported capture version {version}; expected version {VERSION}. "
-                "Read the file with the miniet release that wrote it"
-            )
-        return records.from_json(cls, document)
+        return FORMAT.from_json(cls, document)
 
     def save(self, path: str | os.PathLike[str]) -> None:
         """Write the capture to a file; an existing file is replaced.
@@ -150,7 +135,7 @@ class Capture:
         Raises:
             OSError: the file cannot be written.
         """
-        write_private(path, json.dumps(self.to_json(), indent=1) + "\n")
+        FORMAT.save(self, path)
 
     @classmethod
     def load(cls, path: str | os.PathLike[str]) -> Self:
@@ -160,14 +145,4 @@ class Capture:
             ValueError: the file is not a valid capture.
             OSError: the file cannot be read.
         """
-        try:
-            return cls.from_json(json.loads(Path(path).read_bytes()))
-        except json.JSONDecodeError as error:
-            raise ValueError(f"{path}: the file is not JSON: {error}") from error
-        except UnicodeDecodeError as error:
-            raise ValueError(
-                f"{path}: not JSON: it is a binary file; create a capture with "
-                "`miniet memory capture`"
-            ) from error
-        except ValueError as error:
-            raise ValueError(f"{path}: {error}") from error
+        return FORMAT.load(cls, path)

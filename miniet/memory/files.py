@@ -1,6 +1,5 @@
 """`Files`: a member's files on disk, and how much of them startup must read."""
 
-from collections.abc import Sequence
 from dataclasses import dataclass
 
 
@@ -36,7 +35,7 @@ class Files:
     """Payload bytes of the entries that startup replays."""
     snapshot_index: int | None = None
     """Index of the last raft snapshot; 0 for none."""
-    damages: Sequence[Damage] = ()
+    damages: tuple[Damage, ...] = ()
     """The damaged parts of the files; empty if everything was readable."""
     has_checksum: bool | None = None
     """Whether a bbolt snapshot file ends in a SHA-256; None for other files. A file

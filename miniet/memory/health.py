@@ -1,6 +1,5 @@
 """`Health`: alarms and members, as the server itself reports them."""
 
-from collections.abc import Sequence
 from dataclasses import dataclass
 
 
@@ -70,7 +69,7 @@ class Member:
     """Empty if the member was added and has not started."""
     endpoint: str = ""
     """The member's first client URL; empty if it has none yet."""
-    peer_urls: Sequence[str] = ()
+    peer_urls: tuple[str, ...] = ()
     is_learner: bool = False
     is_leader: bool = False
     applied_index: int | None = None
@@ -87,7 +86,7 @@ class Member:
     active."""
     is_read_elsewhere: bool = False
     """Whether the member responded at an endpoint that it does not advertise."""
-    revisions: Sequence[RevisionSample] = ()
+    revisions: tuple[RevisionSample, ...] = ()
     """Empty for the only member of a cluster, and for etcd 3.3."""
 
     @property
@@ -114,12 +113,12 @@ class Health:
     running.
     """
 
-    alarms: Sequence[Alarm]
+    alarms: tuple[Alarm, ...]
     member_id: int | None
     """ID of the examined member; None if its files do not record it."""
     has_leader: bool | None
     """None if not known, as for a data directory."""
-    members: Sequence[Member] = ()
+    members: tuple[Member, ...] = ()
 
     @property
     def voters(self) -> list[Member]:

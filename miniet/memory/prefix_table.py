@@ -50,14 +50,14 @@ class PrefixRow:
 class PrefixTable:
     """Counts by key prefix. The rows and `other` add up to `total`."""
 
-    rows: Sequence[PrefixRow]
+    rows: tuple[PrefixRow, ...]
     """Largest first, by the bytes of keys, values, history and log."""
     total: PrefixCounts
     other: PrefixCounts = field(default_factory=PrefixCounts)
     """Sum of the smallest prefixes, if there are more than `ROWS_MAX`."""
     other_count: int = 0
     """Number of prefixes in `other`."""
-    unseen: Sequence[str] = ()
+    unseen: tuple[str, ...] = ()
     """Fields of `PrefixCounts` that are unavailable. They are 0, whatever the true
     value is."""
     estimated: Mapping[str, str] = field(default_factory=dict)

@@ -1,123 +1,85 @@
-"""Convert dataclasses to JSON objects and back.
+"""Convert dataclasses to JSON objects and back, and save them in versioned files.
 
 Reading checks types, because the file may have been edited; an error names the field,
-such as `process.resident_bytes`. Unknown fields are ignored, because a newer miniet may
-have written the file.
+such as `$.process.resident_bytes`. Unknown fields are ignored, because a newer miniet
+may have written the file. A stored dataclass declares its sequences as tuples, so that
+a loaded copy equals the original.
 """
 
-import types
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import MISSING, fields, is_dataclass
-from enum import StrEnum
-from functools import cache
-from typing import Any, Union, cast, get_args, get_origin, get_type_hints
+import json
+import os
+from dataclasses import dataclass, fields
+from pathlib import Path
+from typing import Any
+
+from miniet.common.private_files import write_private
 
 
 def to_json(value: Any) -> Any:
     """Convert a dataclass, or the value of one of its fields, for `json.dumps`."""
-    if is_dataclass(value):
-        return {spec.name: to_json(getattr(value, spec.name)) for spec in fields(value)}
-    if isinstance(value, Mapping):
-        return {str(key): to_json(part) for key, part in value.items()}
-    if isinstance(value, str) or not isinstance(value, Sequence):
-        return value
-    return [to_json(part) for part in value]
+    # msgspec would keep tuples, and loading it would add to a measured server's memory.
+    return json.loads(json.dumps(value, default=_by_name))
 
 
-def from_json[Record](record: type[Record], document: Any, where: str = "") -> Record:
+def _by_name(record: Any) -> dict[str, Any]:
+    return {spec.name: getattr(record, spec.name) for spec in fields(record)}
+
+
+def from_json[Record](record: type[Record], document: Any) -> Record:
     """Build a dataclass instance from the output of `to_json`.
 
-    Args:
-        record: a dataclass; its annotations define which values are valid.
-        document: the result of `json.loads`.
-        where: the document's path within a larger one, such as `stages[2]`, for error
-            messages.
-
     Raises:
-        ValueError: the document does not match the dataclass. The message is one line
-            that names the field.
+        ValueError: the document does not match the dataclass.
     """
-    return cast(Record, _read(record, document, where))
+    import msgspec  # slow to import, and a server only writes
+
+    return msgspec.convert(document, record)
 
 
-def _read(hint: Any, value: Any, where: str) -> Any:
-    origin, arguments = get_origin(hint), get_args(hint)
-    if origin in (Union, types.UnionType):
-        return _read_union(arguments, value, where)
-    if isinstance(origin, type) and issubclass(origin, Mapping):
-        _expect(isinstance(value, dict), where, "an object", value)
-        key_hint, part_hint = arguments
-        return {
-            _read(key_hint, key, where): _read(part_hint, part, _below(where, key))
-            for key, part in value.items()
-        }
-    if isinstance(origin, type) and issubclass(origin, Sequence):
-        _expect(isinstance(value, list), where, "a list", value)
-        parts = enumerate(value)
-        return tuple(_read(arguments[0], part, f"{where}[{n}]") for n, part in parts)
-    if is_dataclass(hint):
-        return _read_record(hint, value, where)
-    if isinstance(hint, type) and issubclass(hint, StrEnum):
-        _expect(value in list(hint), where, f"a {hint.__name__.lower()}", value)
-        return hint(value)
-    expected, holds = _SCALARS[hint]
-    _expect(holds(value), where, expected, value)
-    return value
+@dataclass(frozen=True, slots=True)
+class Format:
+    """A JSON object with `format`, `version` and the fields of a dataclass."""
 
+    name: str
+    version: int
+    writer: str
+    """The command or call that writes this format, for error messages."""
 
-def _read_union(hints: tuple[Any, ...], value: Any, where: str) -> Any:
-    """Read a union of scalar types, or an optional dataclass."""
-    if value is None and type(None) in hints:
-        return None
-    hints = tuple(hint for hint in hints if hint is not type(None))
-    for hint in hints:
-        if hint in _SCALARS and _SCALARS[hint][1](value):
-            return value
-    return _read(hints[0], value, where)
+    def to_json(self, value: Any) -> dict[str, Any]:
+        """Return a dict for `json.dumps`."""
+        return {"format": self.name, "version": self.version, **to_json(value)}
 
-
-def _read_record(record: Any, value: Any, where: str) -> Any:
-    _expect(isinstance(value, dict), where, "an object", value)
-    hints = _hints(record)
-    for spec in fields(record):
-        has_default = (spec.default, spec.default_factory) != (MISSING, MISSING)
-        if spec.name not in value and not has_default:
+    def from_json[Record](self, record: type[Record], document: Any) -> Record:
+        """Like the function `from_json`, but check the format and its version first."""
+        if not isinstance(document, dict) or document.get("format") != self.name:
             raise ValueError(
-                f"{_below(where, spec.name)}: required field is missing from the JSON "
-                "document"
+                f"this is not a {self.name} file; create one with `{self.writer}`"
             )
-    return record(
-        **{
-            name: _read(hints[name], part, _below(where, name))
-            for name, part in value.items()
-            if name in hints
-        }
-    )
+        if (version := document.get("version")) != self.version:
+            raise ValueError(
+                f"unsupported {self.name} version {version!r}; expected version "
+                f"{self.version}. Read the file with the miniet release that wrote it"
+            )
+        return from_json(record, document)
 
+    def save(
+        self, value: Any, path: str | os.PathLike[str], indent: int | None = 1
+    ) -> None:
+        """Write a private file; an existing file is replaced."""
+        write_private(path, json.dumps(self.to_json(value), indent=indent) + "\n")
 
-@cache
-def _hints(record: type) -> dict[str, Any]:
-    return get_type_hints(record)
-
-
-def _expect(holds: bool, where: str, expected: str, value: Any) -> None:
-    if not holds:
-        found = repr(value)
-        found = found if len(found) <= 40 else f"{found[:37]}..."
-        raise ValueError(f"{where or 'document'}: expected {expected}, got {found}")
-
-
-def _below(where: str, name: Any) -> str:
-    return f"{where}.{name}" if where else str(name)
-
-
-def _is_number(value: Any) -> bool:
-    return isinstance(value, int | float) and not isinstance(value, bool)
-
-
-_SCALARS: dict[Any, tuple[str, Callable[[Any], bool]]] = {
-    int: ("a whole number", lambda value: _is_number(value) and type(value) is int),
-    float: ("a number", _is_number),
-    str: ("a string", lambda value: isinstance(value, str)),
-    bool: ("true or false", lambda value: isinstance(value, bool)),
-}
+    def load[Record](
+        self, record: type[Record], path: str | os.PathLike[str]
+    ) -> Record:
+        """Read a file that `save` wrote; a `ValueError` names the file."""
+        try:
+            return self.from_json(record, json.loads(Path(path).read_bytes()))
+        except json.JSONDecodeError as error:
+            raise ValueError(f"{path}: the file is not JSON: {error}") from error
+        except UnicodeDecodeError as error:
+            raise ValueError(
+                f"{path}: not JSON: it is a binary file; create a {self.name} file "
+                f"with `{self.writer}`"
+            ) from error
+        except ValueError as error:
+            raise ValueError(f"{path}: {error}") from error

@@ -138,12 +138,12 @@ class Run:
         """Return the part of the member's log that may overlap a time range."""
         log = self._present.evidence.log
         return log and LogDigest(
-            requests=[
+            requests=tuple(
                 group
                 for group in log.requests
                 if (group.first_s or 0) <= end_s and (group.last_s or 0) >= start_s
-            ],
-            events=[e for e in log.events if start_s <= (e.time_s or 0) <= end_s],
+            ),
+            events=tuple(e for e in log.events if start_s <= (e.time_s or 0) <= end_s),
         )
 
 

@@ -160,9 +160,10 @@ def _history(parts: Sequence[Evidence]) -> History | None:
     for gap in sorted(listed, key=lambda g: g.start_s):
         if not gaps or gap.start_s >= gaps[-1].end_s:
             gaps.append(gap)
+    details = sorted((d for h in found for d in h.details), key=lambda d: d.time_s)
     return History(
-        gaps=gaps,
-        details=sorted((d for h in found for d in h.details), key=lambda d: d.time_s),
+        gaps=tuple(gaps),
+        details=tuple(details),
         down_s=max(filter(None, (each.down_s for each in found)), default=None),
     )
 

@@ -4,23 +4,20 @@ Times are seconds since 1970. None, or an empty string, means unknown. Names of 
 and addresses of clients are kept; values and credentials never are.
 """
 
-import json
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Any, Self
 
-from miniet.common.private_files import write_private
 from miniet.diagnosis.evidence.metrics import MetricSample
-from miniet.memory import records
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
 from miniet.memory.health import Alarm, RevisionSample
 from miniet.memory.prefix_table import PrefixTable
+from miniet.memory.records import Format
 
-FORMAT = "miniet evidence"
-VERSION = 1
+FORMAT = Format("miniet evidence", 1, "Evidence.save")
 
 
 class Kind(StrEnum):
@@ -61,7 +58,7 @@ class Identity:
     version: str = ""
     """The etcd version, such as `3.5.14`. If it is empty, the etcd release in
     `Capture.profile` is only assumed."""
-    client_urls: Sequence[str] = ()
+    client_urls: tuple[str, ...] = ()
     instance: str = ""
     """The name of the Prometheus instance, pod or container that the data came from."""
     pod: str = ""
@@ -87,7 +84,7 @@ class Identity:
 class HeapStack:
     """The allocations of one call stack, scaled up from Go's sample."""
 
-    frames: Sequence[str]
+    frames: tuple[str, ...]
     """Function names, the allocating function first."""
     in_use_bytes: int = 0
     in_use_count: int = 0
@@ -104,7 +101,7 @@ class HeapProfile:
 
     origin: str = ""
     time_s: float | None = None
-    stacks: Sequence[HeapStack] = ()
+    stacks: tuple[HeapStack, ...] = ()
     memstats: Mapping[str, int] = field(default_factory=dict)
     """`runtime.MemStats` and `MaxRSS`; only the `debug=1` form has them."""
     has_in_use: bool = True
@@ -191,9 +188,9 @@ class LogDigest:
     line_count: int = 0
     first_s: float | None = None
     last_s: float | None = None
-    requests: Sequence[RequestGroup] = ()
+    requests: tuple[RequestGroup, ...] = ()
     """Groups of slow requests, largest `response_bytes` first."""
-    events: Sequence[LogEvent] = ()
+    events: tuple[LogEvent, ...] = ()
     """The latest events of each kind, oldest first."""
     event_counts: Mapping[str, int] = field(default_factory=dict)
     go_version: str = ""
@@ -294,7 +291,7 @@ class ProcessFacts:
     started_s: float | None = None
     data_dir: str = ""
     cgroup: Cgroup | None = None
-    sockets: Sequence[ClientSockets] = ()
+    sockets: tuple[ClientSockets, ...] = ()
     tmpfs_bytes: int | None = None
     """Size of the database, snapshot and WAL files that are stored in memory."""
     locked_bytes: int | None = None
@@ -323,13 +320,13 @@ class WalWrites:
     conditional_count: int
     """Number of writes that may have put no key: txns with a comparison, and large
     entries without a put, such as txns that only delete."""
-    recent_bytes: Sequence[int]
+    recent_bytes: tuple[int, ...]
     """Mean entry size in bytes of the newest 100 writes, the newest 200, and so on up
     to 500."""
     large_count: int = 0
     """Number of writes larger than a health probe. 0 in evidence saved by miniet before
     0.14."""
-    large_ages: Sequence[int] = ()
+    large_ages: tuple[int, ...] = ()
     """How long ago the large writes happened, measured in raft entries. The values are
     the number of entries after the newest large write, after the 100th newest, the
     200th newest, and so on up to the 500th. A large write is one that `large_count`
@@ -348,17 +345,17 @@ class WalFacts:
     size_bytes: int
     entry_bytes_max: int
     chunk_entry_count: int
-    chunk_bytes: Sequence[int]
+    chunk_bytes: tuple[int, ...]
     """Total bytes of each group of `chunk_entry_count` consecutive entries, newest
     first."""
-    by_type: Sequence[Share] = ()
+    by_type: tuple[Share, ...] = ()
     """Totals by request type: `put`, `txn`, `delete_range`, `compaction`,
     `lease_grant`, `lease_revoke`, `authenticate`, `v2` and `other`."""
-    by_key: Sequence[Share] = ()
+    by_key: tuple[Share, ...] = ()
     """Totals by key, largest first. A transaction is attributed to its first key if
     that key's operation makes up most of it."""
-    by_prefix: Sequence[Share] = ()
-    batches: Sequence[Share] = ()
+    by_prefix: tuple[Share, ...] = ()
+    batches: tuple[Share, ...] = ()
     """Totals of the transactions whose bytes are not mainly due to their first key:
     that key's operation is less than half of the bytes. Only the first key is read, so
     each transaction is listed under it. These transactions are left out of `by_key`."""
@@ -371,7 +368,7 @@ class WalFacts:
     """Bytes of entries that a restart would read from the WAL. Set only if the restart
     would reload entries that the in-memory raft log has already dropped; otherwise 0.
     """
-    sustained_entry_bytes: Sequence[int] = ()
+    sustained_entry_bytes: tuple[int, ...] = ()
     """The usual entry size in bytes while clients are writing: the mean of the newest
     100 entries, of the newest 200, and so on up to 500. The few largest entries are
     capped, so that they do not distort the means. Idle periods are left out: before the
@@ -400,8 +397,8 @@ class KeySize:
 class RecordSizes:
     """A histogram of revisions by the bytes of backend pages that each occupies."""
 
-    sizes: Sequence[int]
-    counts: Sequence[int]
+    sizes: tuple[int, ...]
+    counts: tuple[int, ...]
     """How many revisions have each of `sizes`."""
     batch_bytes: int | None
     """The most page bytes that any 10,000 consecutive revisions occupy. None if the
@@ -421,8 +418,8 @@ class KeyFacts:
     is_complete: bool
     """False if the scan ran out of budget, so that the totals cover only some keys."""
     prefixes: PrefixTable
-    largest: Sequence[KeySize] = ()
-    hottest: Sequence[KeySize] = ()
+    largest: tuple[KeySize, ...] = ()
+    hottest: tuple[KeySize, ...] = ()
     """The most rewritten keys, ordered by bytes rewritten, largest first."""
     live_records: RecordSizes | None = None
     old_records: RecordSizes | None = None
@@ -455,7 +452,7 @@ class MemberStatus:
     applied_index: int | None = None
     is_leader: bool = False
     is_learner: bool = False
-    errors: Sequence[str] = ()
+    errors: tuple[str, ...] = ()
 
 
 class Distribution(StrEnum):
@@ -510,8 +507,8 @@ class History:
     The samples themselves may have been downsampled.
     """
 
-    gaps: Sequence[Gap] = ()
-    details: Sequence[Detail] = ()
+    gaps: tuple[Gap, ...] = ()
+    details: tuple[Detail, ...] = ()
     down_s: float | None = None
     """A time after the last sample at which the member did not respond."""
 
@@ -524,9 +521,9 @@ class Evidence:
     """Counts, effective flags, RSS, Go statistics and health, from all sources."""
     endpoint: str = ""
     """The client URL that responded; empty for files and for a metrics port."""
-    origins: Sequence[Origin] = ()
+    origins: tuple[Origin, ...] = ()
     identity: Identity = Identity()
-    metrics: Sequence[MetricSample] = ()
+    metrics: tuple[MetricSample, ...] = ()
     """Metric samples, oldest first."""
     history: History | None = None
     """Set if `metrics` come from Prometheus or a recording."""
@@ -537,13 +534,13 @@ class Evidence:
     wal: WalFacts | None = None
     keys: KeyFacts | None = None
     status: MemberStatus | None = None
-    alarms: Sequence[Alarm] = ()
+    alarms: tuple[Alarm, ...] = ()
     """Alarms from a saved alarm list. `Capture.health` has the alarms of all
     sources."""
     context: Context = Context()
-    notes: Sequence[str] = ()
+    notes: tuple[str, ...] = ()
     """Sentences for the user about what was skipped or assumed."""
-    revisions: Sequence[RevisionSample] = ()
+    revisions: tuple[RevisionSample, ...] = ()
     """The revisions of the cluster's members, from all their endpoints or from a saved
     status list. If empty, only `Capture.health` may have some."""
 
@@ -618,7 +615,7 @@ class Evidence:
 
     def to_json(self) -> dict[str, Any]:
         """Return a document for `json.dumps`."""
-        return {"format": FORMAT, "version": VERSION, **records.to_json(self)}
+        return FORMAT.to_json(self)
 
     @classmethod
     def from_json(cls, document: Any) -> Self:
@@ -627,13 +624,8 @@ class Evidence:
         Raises:
             ValueError: the document has another format or version, or is damaged.
         """
-        if not isinstance(document, dict) or document.get("format") != FORMAT:
-            raise ValueError("the document is not a miniet evidence file")
-        if (version := document.get("version")) != VERSION:
-            raise ValueError(f"unsupported evidence version {version}; upgrade miniet")
-        names = document.keys() - {"format", "version"}
-        return records.from_json(cls, {name: document[name] for name in names})
+        return FORMAT.from_json(cls, document)
 
     def save(self, path: str | os.PathLike[str]) -> None:
         """Write a JSON file that `collect` reads."""
-        write_private(path, json.dumps(self.to_json()) + "\n")
+        FORMAT.save(self, path, indent=None)

@@ -171,10 +171,11 @@ def step_of(samples: Sequence[MetricSample]) -> float:
     return median_low([b - a for a, b in pairwise(map(time_of, samples))] or [0])
 
 
-def gaps_in(samples: Sequence[MetricSample], most_s: float = 0) -> list[Gap]:
+def gaps_in(samples: Sequence[MetricSample], most_s: float = 0) -> tuple[Gap, ...]:
     """Find gaps longer than `most_s` seconds; by default, `GAP_STEPS` intervals."""
     most_s = most_s or GAP_STEPS * step_of(samples)
-    return [Gap(a, b) for a, b in pairwise(map(time_of, samples)) if b - a > most_s]
+    times = pairwise(map(time_of, samples))
+    return tuple(Gap(a, b) for a, b in times if b - a > most_s)
 
 
 def gaps_between(sources: Sequence[Sequence[MetricSample]]) -> list[Gap]:

@@ -1,6 +1,5 @@
 """`Run`: the results of a lab scenario, for all forms of output."""
 
-from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from miniet.common.units import number, rough_size, size
@@ -30,11 +29,11 @@ class Variant:
 
     name: str
     """The variant's name, such as `--snapshot-count=500`."""
-    stages: Sequence[Stage]
+    stages: tuple[Stage, ...]
     member: str = ""
     """The member's name, such as `infra1`. In a cluster, each member has its own
     variant."""
-    timeline: Sequence[Capture] = ()
+    timeline: tuple[Capture, ...] = ()
     """Captures between the stages."""
 
 
@@ -43,8 +42,8 @@ class Table:
     """A table of results that are not stages, such as a curve fit or a sweep."""
 
     title: str
-    columns: Sequence[str]
-    rows: Sequence[Sequence[str | int | float]]
+    columns: tuple[str, ...]
+    rows: tuple[tuple[str | int | float, ...], ...]
     """The cells. Numbers are in the unit given in the column's name."""
     note: str = ""
 
@@ -54,9 +53,9 @@ class Series:
     """Named values of a chart: the points of a line, or one bar per category."""
 
     name: str
-    values: Sequence[int | None]
+    values: tuple[int | None, ...]
     """None if a bar's value is unknown."""
-    positions: Sequence[int] = ()
+    positions: tuple[int, ...] = ()
     """For a line, the position of each value on the horizontal axis."""
     is_predicted: bool = False
     part: str = ""
@@ -76,12 +75,12 @@ class Chart:
     """A chart of a lab run's result: bars if it has categories, otherwise lines."""
 
     title: str
-    series: Sequence[Series]
+    series: tuple[Series, ...]
     unit: str = BYTES
-    categories: Sequence[str] = ()
+    categories: tuple[str, ...] = ()
     axis: str = ""
     """The label of a line chart's horizontal axis."""
-    marks: Sequence[Mark] = ()
+    marks: tuple[Mark, ...] = ()
     note: str = ""
 
     @property
@@ -113,11 +112,11 @@ class Run:
     time_s: float
     machine: str
     """The OS, processor and Python version, in one line."""
-    variants: Sequence[Variant]
-    tables: Sequence[Table] = field(default_factory=tuple)
-    verdict: Sequence[str] = field(default_factory=tuple)
+    variants: tuple[Variant, ...]
+    tables: tuple[Table, ...] = field(default_factory=tuple)
+    verdict: tuple[str, ...] = field(default_factory=tuple)
     """Paragraphs that answer the question, the main answer first."""
-    not_shown: Sequence[str] = field(default_factory=tuple)
+    not_shown: tuple[str, ...] = field(default_factory=tuple)
     """Notes on the measurements and variants that are missing, and why."""
-    charts: Sequence[Chart] = field(default_factory=tuple)
+    charts: tuple[Chart, ...] = field(default_factory=tuple)
     """The charts that show the main answer."""

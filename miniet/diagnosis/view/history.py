@@ -76,7 +76,7 @@ class MemberHistory:
             samples.append(_with_state(evidence))
             del samples[:-POINTS_MAX]
             history = History(gaps=series.gaps_in(samples))
-            evidence = replace(evidence, metrics=samples, history=history)
+            evidence = replace(evidence, metrics=tuple(samples), history=history)
         diagnosis = self._diagnose(evidence)
         # Keep the earlier points: their ledgers used heap profiles, so they are more
         # accurate than ledgers recomputed from metrics.

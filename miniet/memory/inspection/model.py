@@ -12,12 +12,11 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any, Self
 
-from miniet.memory import records
 from miniet.memory.capture import Source
 from miniet.memory.inspection import render
+from miniet.memory.records import Format
 
-FORMAT = "miniet inspection"
-VERSION = 1
+FORMAT = Format("miniet inspection", 1, "miniet inspect --json")
 _LABELS = {"raft_log": "raft log", "index": "keyIndex", "leases": "lease heap"}
 
 
@@ -459,7 +458,7 @@ class Inspection:
 
     def to_json(self) -> dict[str, Any]:
         """Return a dict for `json.dumps`, with `format`, `version` and all fields."""
-        return {"format": FORMAT, "version": VERSION, **records.to_json(self)}
+        return FORMAT.to_json(self)
 
     @classmethod
     def from_json(cls, document: Any) -> Self:
@@ -468,11 +467,4 @@ class Inspection:
         Raises:
             ValueError: the document is not an inspection of this version.
         """
-        if not isinstance(document, dict) or document.get("format") != FORMAT:
-            raise ValueError("this is not the output of `miniet inspect --json`")
-        if document.get("version") != VERSION:
-            raise ValueError(
-                f"unsupported inspection version {document.get('version')!r}; use the "
-                "miniet release that wrote it"
-            )
-        return records.from_json(cls, document)
+        return FORMAT.from_json(cls, document)

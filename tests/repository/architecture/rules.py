@@ -106,6 +106,7 @@ ONLY_IN: dict[str, set[str]] = {
     "google": {"pb", "embedded", "server", "client", "diagnosis.evidence", "node"}
     | {"tools.comparison"},
     "lmdb": {"backend"},
+    "msgspec": {"memory.records"},
     "crc32c": {"common.checksum"},
     "sortedcontainers": COMPONENTS,
     "click": COMMANDS,

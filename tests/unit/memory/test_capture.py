@@ -1,6 +1,7 @@
 """A capture is kept as JSON, and what does not fit is refused by its field."""
 
 import json
+import math
 from pathlib import Path
 from typing import Any
 
@@ -8,6 +9,7 @@ import pytest
 
 from miniet.memory.capture import Capture
 from miniet.memory.components import Component
+from miniet.memory.health import Health, Member
 from tests.unit.memory.captures import capture, go_memory, traced
 
 CAPTURES = {
@@ -20,6 +22,16 @@ CAPTURES = {
         baseline=None,
         go=go_memory(),
     ),
+    "unusual values": capture(
+        time_s=math.inf,
+        flags={"\udc80": "\udcff"},
+        health=Health(
+            alarms=(),
+            member_id=2**64 - 1,
+            has_leader=None,
+            members=(Member(member_id=1, name="a"),),
+        ),
+    ),
 }
 
 
@@ -29,6 +41,7 @@ def test_capture_round_trips_through_save_and_load(
 ) -> None:
     made.save(tmp_path / "a.json")
     assert Capture.load(tmp_path / "a.json") == made
+    assert json.loads((tmp_path / "a.json").read_text()) == made.to_json()
 
 
 def test_json_uses_component_names_as_keys() -> None:
@@ -41,37 +54,42 @@ def test_json_uses_component_names_as_keys() -> None:
 DAMAGES: dict[str, tuple[dict[str, Any], str]] = {
     "other file": (
         {"format": "run"},
-        "this is not a capture file; create one with `miniet memory capture`",
+        "this is not a miniet capture file; create one with `miniet memory capture`",
     ),
     "version": (
         {"version": 2},
-        "unsupported capture version 2; expected version 1. Read the file with the "
-        "miniet release that wrote it",
+        "unsupported miniet capture version 2; expected version 1. Read the file with "
+        "the miniet release that wrote it",
     ),
     "text for number": (
         {"process": {"resident_bytes": "1"}},
-        "process.resident_bytes: expected a whole number, got '1'",
+        "Expected `int`, got `str` - at `$.process.resident_bytes`",
     ),
     "fraction": (
         {"process": {"resident_bytes": 1.5}},
-        "process.resident_bytes: expected a whole number, got 1.5",
+        "Expected `int`, got `float` - at `$.process.resident_bytes`",
     ),
     "truth for number": (
         {"time_s": True},
-        "time_s: expected a number, got True",
+        "Expected `float`, got `bool` - at `$.time_s`",
     ),
     "missing field": (
         {"process": {}},
-        "process.resident_bytes: required field is missing from the JSON document",
+        "Object missing required field `resident_bytes` - at `$.process`",
     ),
-    "list for object": ({"counts": []}, "counts: expected an object, got []"),
-    "object for list": ({"unseen": {}}, "unseen: expected a list, got {}"),
-    "wrong item": ({"unseen": ["a", 2]}, "unseen[1]: expected a string, got 2"),
-    "null": ({"label": None}, "label: expected a string, got None"),
-    "long value": (
-        {"label": list(range(99))},
-        "label: expected a string, got [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11...",
+    "list for object": (
+        {"counts": []},
+        "Expected `object`, got `array` - at `$.counts`",
     ),
+    "object for list": (
+        {"unseen": {}},
+        "Expected `array`, got `object` - at `$.unseen`",
+    ),
+    "wrong item": (
+        {"unseen": ["a", 2]},
+        "Expected `str`, got `int` - at `$.unseen[1]`",
+    ),
+    "null": ({"label": None}, "Expected `str`, got `null` - at `$.label`"),
 }
 
 
@@ -89,7 +107,7 @@ def test_invalid_field_is_rejected_with_a_one_line_error_naming_it(
 def test_unknown_component_is_rejected() -> None:
     document = capture(traced=traced()).to_json()
     document["traced"]["lines"] = {"rafts": []}
-    with pytest.raises(ValueError, match=r"^traced\.lines: expected a component"):
+    with pytest.raises(ValueError, match=r"'rafts'.*\$\.traced\.lines"):
         Capture.from_json(document)
 
 
@@ -99,7 +117,7 @@ def test_unknown_component_is_rejected() -> None:
         (b"", "not JSON: Expecting value"),
         (b'{"format": ', "not JSON: Expecting value"),
         (b"\xff\xfe\x00", "not JSON: it is a binary file"),
-        (b"[]", "this is not a capture"),
+        (b"[]", "this is not a miniet capture"),
     ],
     ids=["empty", "cut off", "binary", "list"],
 )

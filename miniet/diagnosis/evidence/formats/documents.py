@@ -236,10 +236,10 @@ def _log_records(text: str) -> Iterator[str]:
 
 def _parse_json(document: Any, name: str) -> list[Evidence]:
     head = document if isinstance(document, dict) else {}
-    if head.get("format") == FORMAT:
+    if head.get("format") == FORMAT.name:
         # Drop the saved endpoint: from this machine, its URL may reach another cluster.
         return [replace(Evidence.from_json(head), endpoint="")]
-    if head.get("format") == capture.FORMAT:
+    if head.get("format") == capture.FORMAT.name:
         saved = capture.Capture.from_json(head)
         origin = Origin(Kind.CAPTURE, name, saved.time_s)
         return [Evidence(capture=saved, origins=(origin,), identity=Identity.of(saved))]

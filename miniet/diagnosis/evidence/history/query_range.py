@@ -227,7 +227,7 @@ def _continued(old: Target, new: Target) -> Target:
     later = [sample for sample in new.samples if time_of(sample) > end_s]
     if not later:
         return old
-    gaps = [*old.history.gaps, *(g for g in new.history.gaps if g.start_s > end_s)]
+    gaps = (*old.history.gaps, *(g for g in new.history.gaps if g.start_s > end_s))
     if time_of(later[0]) - end_s > series.GAP_STEPS * series.step_of(old.samples):
-        gaps.append(Gap(end_s, time_of(later[0])))
+        gaps += (Gap(end_s, time_of(later[0])),)
     return Target(new.labels, [*old.samples, *later], replace(new.history, gaps=gaps))

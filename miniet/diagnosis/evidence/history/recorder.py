@@ -176,7 +176,7 @@ class MemberProbe:
                     if stack.in_use_bytes
                     and (room := room - len(json.dumps(to_json(stack)))) >= 0
                 ]
-                return replace(profile, stacks=stacks, memstats={})
+                return replace(profile, stacks=tuple(stacks), memstats={})
         return None
 
 

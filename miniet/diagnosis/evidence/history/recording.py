@@ -67,11 +67,10 @@ def parse_recording(lines: Iterable[str], name: str) -> list[Evidence]:
     if not samples:
         raise ValueError("the recording has no samples; run `miniet record` again")
     failed = [r for r in found if isinstance(r, float) and r > time_of(samples[-1])]
+    details = (record for record in found if isinstance(record, Detail))
     history = History(
-        gaps=[record for record in found if isinstance(record, Gap)],
-        details=sorted(
-            (r for r in found if isinstance(r, Detail)), key=lambda r: r.time_s
-        ),
+        gaps=tuple(record for record in found if isinstance(record, Gap)),
+        details=tuple(sorted(details, key=lambda detail: detail.time_s)),
         down_s=max(failed, default=None),
     )
     part = series.series_part(name, samples, history)

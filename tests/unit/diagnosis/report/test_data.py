@@ -32,10 +32,10 @@ def test_json_keys_are_stable() -> None:
     ("content", "message"),
     [
         ("{", "not JSON"),
-        ("[]", "this is not a run"),
-        ('{"format": "miniet capture"}', "this is not a run"),
+        ("[]", "this is not a miniet run"),
+        ('{"format": "miniet capture"}', "this is not a miniet run"),
         ('{"format": "miniet run", "version": 9}', "version 9; expected version 1"),
-        ('{"format": "miniet run", "version": 1}', "is missing"),
+        ('{"format": "miniet run", "version": 1}', "missing required field `scenario`"),
     ],
 )
 def test_invalid_experiment_file_is_rejected_with_a_one_line_error(
