@@ -13,9 +13,9 @@ import click
 
 from miniet.cli.types import Duration
 from miniet.client import Credentials
+from miniet.common.decoding import decode
 from miniet.common.units import parse_seconds
 from miniet.diagnosis.evidence import Prometheus
-from miniet.diagnosis.evidence.text import encoding_of
 
 
 class _Period(Duration):
@@ -95,7 +95,7 @@ def _source(given: dict[str, Any]) -> Prometheus:
         since_s=given.get("since", _DAY_S),
         until_s=_time(given["until"]) if "until" in given else None,
         selector=given.get("selector", ""),
-        token=token.decode(encoding_of(token) or "ascii", "replace").strip(),
+        token=decode(token).strip(),
         tls=Credentials(**tls),
         headers=dict(map(_header, given.get("prometheus-header", ()))),
     )

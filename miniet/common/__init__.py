@@ -2,7 +2,7 @@
 
 - Storage: `checksum`, `dict_like`, `keys`, `protowire`, `schema`, `steps`.
 - The operating system: `directories`, `private_files`, `system`.
-- Text: `commands`, `terminal`, `units`, `yaml_loader`.
+- Text: `commands`, `decoding`, `terminal`, `units`, `yaml_loader`.
 - Users' functions: `callbacks`.
 - This installation: `compiled`, `lazy`, `version`.
 

@@ -1,18 +1,13 @@
-"""Reads saved or pasted text: any Unicode encoding, with prompts and code fences."""
+"""Reads saved or pasted text, with prompts and code fences."""
 
-import codecs
 import json
 import re
 import textwrap
 from collections.abc import Iterator
 from typing import Any
 
-_BOMS = (
-    (codecs.BOM_UTF32_LE, "utf-32"),
-    (codecs.BOM_UTF32_BE, "utf-32"),
-    (codecs.BOM_UTF16_LE, "utf-16"),
-    (codecs.BOM_UTF16_BE, "utf-16"),
-)
+from miniet.common.decoding import decode
+
 COLOUR = re.compile(r"\x1b\[[\d;?]*[a-zA-Z]")
 _INVISIBLE = re.compile("[\ufeff\u200b\x1a\x00]")
 _PROMPT = re.compile(
@@ -28,19 +23,15 @@ _PROMPT = re.compile(
     re.MULTILINE | re.VERBOSE,
 )
 _JSON_START = re.compile(r'^[ \t]*(?=\{\s*"|\[\s*\{)', re.MULTILINE)
-_BINARY = re.compile(rb"[\x01-\x06\x0e-\x19]")
+# A control character, or one character between zeros. Longer text between zeros, and
+# runs of zeros, also occur in logs.
+_BINARY = re.compile(r"[\x01-\x06\x0e-\x19]|\0[^\0](?=\0)")
 
 
-def encoding_of(head: bytes) -> str | None:
-    """Return the encoding of a file from its first bytes; None if it is not text."""
-    for mark, encoding in _BOMS:
-        if head.startswith(mark):
-            return encoding
-    head = head[:512]
-    for high, encoding in ((1, "utf-16-le"), (0, "utf-16-be")):
-        if head[high::2].count(0) > len(head) * 0.4 and 0 not in head[1 - high :: 2]:
-            return encoding
-    return None if len(_BINARY.findall(head)) > len(head) // 50 else "utf-8-sig"
+def is_text(head: bytes) -> bool:
+    """Return whether the first bytes of a file decode to text."""
+    text = decode(head[:512])
+    return len(_BINARY.findall(text)) <= len(text) // 50
 
 
 def clean(text: str) -> str:

@@ -1,12 +1,12 @@
 """`Workload`: a load described by flags or a file, and the counts after each stage."""
 
-import codecs
 import tomllib
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, Self
 
+from miniet.common.decoding import decode
 from miniet.common.units import parse_count, parse_size
 from miniet.memory.counts import Counts
 from miniet.memory.predict.planned_member import PlannedMember, request_bytes
@@ -98,11 +98,8 @@ class Workload:
             ValueError: the file is not TOML, or has an invalid name or value.
             OSError: the file cannot be read.
         """
-        data = path.read_bytes()
-        is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
         try:
-            text = data.decode("utf-16" if is_wide else "utf-8-sig")
-            return cls._of(tomllib.loads(text))
+            return cls._of(tomllib.loads(decode(path.read_bytes(), "strict")))
         except UnicodeDecodeError:
             raise ValueError(
                 f"{path}: not a text file; pass a workload in TOML format"

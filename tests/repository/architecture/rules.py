@@ -117,6 +117,7 @@ ONLY_IN: dict[str, set[str]] = {
     "hypothesis": {"testing"},
     "bcrypt": {"server.services.passwords", "server.member.logged_passwords"},
     "jwt": {"server.member.tokens"},
+    "webencodings": {"common.decoding"},
     "websockets": {"server.transport.websocket"},
     "cryptography": {
         "server.member.tokens",

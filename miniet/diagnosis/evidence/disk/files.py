@@ -22,6 +22,7 @@ from itertools import islice
 from pathlib import Path
 from typing import IO
 
+from miniet.common.decoding import decode, open_text
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.private_files import open_private
 from miniet.diagnosis.evidence.disk.packed_data import PackedData
@@ -43,7 +44,7 @@ from miniet.diagnosis.evidence.formats import documents, signs
 from miniet.diagnosis.evidence.model import Configuration, Evidence, Kind, Origin
 from miniet.diagnosis.evidence.options import Options
 from miniet.diagnosis.evidence.profiles.parser import parse_binary, starts_like_profile
-from miniet.diagnosis.evidence.text import encoding_of
+from miniet.diagnosis.evidence.text import is_text
 from miniet.errors import DataError
 
 FILES_MAX = 250_000
@@ -52,7 +53,8 @@ SUPPORTED = (
     "miniet reads /metrics scrapes, heap profiles (binary, debug=1, pprof top), etcd "
     "logs, manifests and config files, `etcdctl endpoint status` output, miniet "
     "captures and recordings, Prometheus query_range results, "
-    "snapshots and data directories, also inside gzip, xz, bzip2, zip or tar archives"
+    "snapshots and data directories, also inside gzip, xz, bzip2, zip or tar archives; "
+    "text must be UTF-8, or UTF-16 with a byte order mark"
 )
 _IF_BACKUP = "if this file is a backup, it is damaged or is not an etcd backend"
 _NEAR_MISSES = {
@@ -411,28 +413,23 @@ def _has_raft_files(member: Path) -> bool:
 def _identified(stream: Stream, file: IO[bytes], at: _File) -> list[Evidence]:
     """Parse a file that is not an archive or database; add its path's pod and node."""
     place, head, name = Place.of(at.name), stream.head, at.name
-    encoding = encoding_of(head)
     is_other = place.is_other_container and not at.is_named
     # Reject the log of a container that does not run etcd. Checking the first bytes is
     # enough, because etcd's log has lines in etcd's format from the start.
-    if is_other and not signs.has_own_lines(
-        head.decode(encoding or "latin-1", "replace")
-    ):
+    if is_other and not signs.has_own_lines(decode(head)):
         raise ForeignError(
             f"{name}: this is the log of the container {place.container}"
         )
-    if encoding:
+    if is_text(head):
         # Check the compression ratio before reading. A tar entry has no compressed size
         # of its own, so use the whole archive's size as an upper bound. For a pipe,
         # that size is unknown too.
         if packed_bytes := at.packed_bytes or at.meter.size_bytes:
             check_text(name, at.stated_bytes, packed_bytes)
         stream.listeners.append(at.meter.text_counter(name, at.packed_bytes))
-    parts = (
-        _text(file, encoding, head, at, place)
-        if encoding
-        else _binary(file, head, name)
-    )
+        parts = _text(file, head, at, place)
+    else:
+        parts = _binary(file, head, name)
     if not parts:
         raise _unsupported(head, name)
     if not at.is_named and not (parts := list(filter(place.admits, parts))):
@@ -449,10 +446,8 @@ def _binary(file: IO[bytes], head: bytes, name: str) -> list[Evidence]:
     return documents.heap_part(parse_binary(data, name))
 
 
-def _text(
-    file: IO[bytes], encoding: str, head: bytes, at: _File, place: Place
-) -> list[Evidence]:
-    text = io.TextIOWrapper(file, encoding, errors="replace")
+def _text(file: IO[bytes], head: bytes, at: _File, place: Place) -> list[Evidence]:
+    text = open_text(file, head)
     if place.container and not at.is_named:
         return documents.read_container_log(text, at.name)
     try:
@@ -480,9 +475,11 @@ def _unsupported(head: bytes, name: str) -> EvidenceError:
     problem = "unrecognized content" if head else "the file is empty"
     if not head or b"\0\0\0\0" in head:
         problem += f"; {_IF_BACKUP}"
-    elif encoding := encoding_of(head):
+    elif not is_text(head):
+        problem += "; if this file is text, save it as UTF-8"
+    else:
         for pattern, miss in _NEAR_MISSES.items():
-            if re.search(pattern, head.decode(encoding, "replace")):
+            if re.search(pattern, decode(head)):
                 return UnsupportedError(f"{name}: {miss}. {_COLLECT}")
     return UnsupportedError(f"{name}: {problem}; {SUPPORTED}")
 

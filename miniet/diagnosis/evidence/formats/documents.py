@@ -8,6 +8,7 @@ from itertools import chain
 from pathlib import Path
 from typing import Any, TextIO
 
+from miniet.common.decoding import decode
 from miniet.diagnosis.evidence.errors import ForeignError, LimitError
 from miniet.diagnosis.evidence.formats import alarms, commands, manifests, signs, status
 from miniet.diagnosis.evidence.formats.described import parse_described
@@ -26,7 +27,7 @@ from miniet.diagnosis.evidence.model import (
 from miniet.diagnosis.evidence.node.collector import parse_host_copy
 from miniet.diagnosis.evidence.profiles.parser import parse_text, parse_top
 from miniet.diagnosis.evidence.profiles.programs import is_of_other_program
-from miniet.diagnosis.evidence.text import clean, encoding_of, json_documents
+from miniet.diagnosis.evidence.text import clean, json_documents
 from miniet.memory import capture
 
 DOCUMENT_BYTES_MAX = 32 << 20
@@ -131,14 +132,14 @@ def _is_manifest(text: str) -> bool:
 
 
 def load_json(path: Path) -> Any:
-    """Read a file's first JSON document, in any encoding, skipping shell prompts.
+    """Read a file's first JSON document, skipping shell prompts.
 
     Raises:
         OSError, ValueError: the file cannot be read, or is not JSON.
     """
     with path.open("rb") as file:
         data = file.read(DOCUMENT_BYTES_MAX)
-    text = clean(data.decode(encoding_of(data) or "utf-8", "replace"))
+    text = clean(decode(data))
     try:
         return next(json_documents(text), None) or json.loads(text)
     except (ValueError, RecursionError) as error:

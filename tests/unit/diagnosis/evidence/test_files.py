@@ -47,7 +47,7 @@ def test_file_encoding_and_pasted_shell_prompts_do_not_affect_parsing(text):
     expected = read(text)
     for variant in (
         text.replace("\n", "\r\n").encode("utf-16"),
-        text.encode("utf-16-le"),
+        f"\ufeff{text}".encode("utf-16-be"),
         text.replace("\n", "  \n"),
         text.encode("utf-8-sig"),
         f"root@node-1:~# cat x \\\n  | less\n{text}root@node-1:~# ",
@@ -56,6 +56,19 @@ def test_file_encoding_and_pasted_shell_prompts_do_not_affect_parsing(text):
         gzip.compress(text.encode()),
     ):
         assert read(variant) == expected
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_byte_order_mark_does_not_hide_the_first_line_of_a_streamed_log(encoding):
+    text = LOG + texts.line("x" * 1000) * 1100
+    assert read(text.encode(encoding)) == read(text)
+
+
+@every_kind
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "utf-32", "utf-32-be"])
+def test_utf32_and_utf16_without_a_byte_order_mark_are_rejected(text, encoding):
+    with pytest.raises(EvidenceError, match=r"file0: .*save it as UTF-8"):
+        read(text.encode(encoding))
 
 
 @every_kind
