@@ -22,7 +22,7 @@ _LABEL = re.compile(r'(\w+)=("(?:[^"\\]|\\.)*")')
 class MetricSample:
     """The series of one scrape, without histogram buckets."""
 
-    series: Mapping[str, float]
+    series: Mapping[str, int | float]  # with `int`, loading keeps whole numbers
     """Values by series, named as by `series_name`."""
     time_s: float | None = None
     """Unix time of the scrape; None for a saved scrape without a timestamp. The file's

@@ -77,6 +77,7 @@ def test_json_round_trips_without_secrets(text):
     saved = json.dumps(evidence.to_json())
     assert "SECRET" not in saved
     assert Evidence.from_json(json.loads(saved)) == evidence == read(saved)
+    assert json.dumps(read(saved).to_json()) == saved
 
 
 @every_kind
