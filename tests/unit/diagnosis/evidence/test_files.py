@@ -59,8 +59,16 @@ def test_file_encoding_and_pasted_shell_prompts_do_not_affect_parsing(text):
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_byte_order_mark_does_not_hide_the_first_line_of_a_streamed_log(encoding):
-    text = LOG + texts.line("x" * 1000) * 1100
+@pytest.mark.parametrize(
+    "text",
+    [
+        LOG + texts.line("x" * 1000) * 1100,
+        '{"format":"miniet recording","version":1}\n'
+        '{"names":["process_resident_memory_bytes"]}\n[1700000000,5000000]\n',
+    ],
+    ids=["large log", "recording"],
+)
+def test_streamed_file_may_start_with_a_byte_order_mark(text, encoding):
     assert read(text.encode(encoding)) == read(text)
 
 
