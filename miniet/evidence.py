@@ -6,22 +6,5 @@
 The package `miniet.diagnosis.evidence` has the implementation.
 """
 
-from miniet.diagnosis.evidence import (
-    Evidence,
-    EvidenceError,
-    Prometheus,
-    collect,
-    collect_members,
-    read_capture,
-    set_tracing,
-)
-
-__all__ = [
-    "Evidence",
-    "EvidenceError",
-    "Prometheus",
-    "collect",
-    "collect_members",
-    "read_capture",
-    "set_tracing",
-]
+from miniet.diagnosis.evidence import *  # noqa: F403
+from miniet.diagnosis.evidence import __all__ as __all__

@@ -241,7 +241,7 @@ def _fork_reader(receiver: int, sender: int, with_snapshot: bool) -> int:
     # the allocator, which the C library keeps usable. If the child hangs, it is killed.
     try:
         with warnings.catch_warnings():
-            warnings.filterwarnings("ignore", ".*fork", DeprecationWarning, __name__)
+            warnings.filterwarnings("ignore", ".*fork", module=__name__)
             pid = os.fork()
         if pid == 0:
             _be_the_child(sender, with_snapshot)
