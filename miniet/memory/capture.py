@@ -15,7 +15,7 @@ from miniet.memory.health import Health
 from miniet.memory.process import ProcessMemory
 from miniet.memory.records import Format
 from miniet.memory.traced import Traced
-from miniet.releases import ARTICLE_RELEASE
+from miniet.releases import ARTICLE_RELEASE, release_of
 
 FORMAT = Format("miniet capture", 1, "miniet memory capture")
 
@@ -92,6 +92,9 @@ class Capture:
     """Details of the files that were read; None for a running server."""
     past: Past | None = None
     """Past activity that `counts` does not show; None except for a running miniet."""
+
+    def __post_init__(self) -> None:
+        release_of(self.profile)  # rejects an unknown release in an edited file
 
     def __repr__(self) -> str:
         counts = self.counts

@@ -78,8 +78,8 @@ class Format:
             raise ValueError(f"{path}: the file is not JSON: {error}") from error
         except UnicodeDecodeError as error:
             raise ValueError(
-                f"{path}: not JSON: it is a binary file; create a {self.name} file "
-                f"with `{self.writer}`"
+                f"{path}: the file is not UTF-8 text; save it as UTF-8, or create a "
+                f"{self.name} file with `{self.writer}`"
             ) from error
         except ValueError as error:
             raise ValueError(f"{path}: {error}") from error

@@ -90,6 +90,7 @@ DAMAGES: dict[str, tuple[dict[str, Any], str]] = {
         "Expected `str`, got `int` - at `$.unseen[1]`",
     ),
     "null": ({"label": None}, "Expected `str`, got `null` - at `$.label`"),
+    "release": ({"profile": "3.2"}, "unknown etcd release '3.2'; use 3.3 to 3.7"),
 }
 
 
@@ -116,7 +117,7 @@ def test_unknown_component_is_rejected() -> None:
     [
         (b"", "not JSON: Expecting value"),
         (b'{"format": ', "not JSON: Expecting value"),
-        (b"\xff\xfe\x00", "not JSON: it is a binary file"),
+        (b"\xff\xfe\x00", "not UTF-8 text; save it as UTF-8"),
         (b"[]", "this is not a miniet capture"),
     ],
     ids=["empty", "cut off", "binary", "list"],
