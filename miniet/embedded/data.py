@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Iterable, Mapping
-from contextlib import ExitStack, closing
+from contextlib import closing
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any, AnyStr
@@ -14,6 +14,7 @@ from miniet.common import schema
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.keys import prefix_range, to_bytes
 from miniet.common.private_files import copy_private, replace_private
+from miniet.common.system import sync_file
 from miniet.embedded.arguments import decode_pairs, encode_pairs
 from miniet.errors import DataError, RequestError
 from miniet.pb import rpc_pb2
@@ -108,14 +109,12 @@ class RootClient:
         try:
             with (
                 TemporaryDirectory(parent=str(path.parent)) as directory,
-                ExitStack() as stack,
+                replace_private(path, Path(directory, "snapshot"), sync=None) as file,
             ):
-                partial = Path(directory, "snapshot")
-                file = stack.enter_context(replace_private(path, partial))
                 async for part in parts:
                     file.write(part.blob)
-                # Closing syncs the file, which must not block the event loop.
-                await asyncio.to_thread(stack.pop_all().close)
+                file.flush()
+                await asyncio.to_thread(sync_file, file.fileno())
         except OSError as error:
             raise OSError(error.errno, error.strerror, str(path)) from None
         finally:

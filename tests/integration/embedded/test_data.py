@@ -1,5 +1,9 @@
 """`load`, `dump`, `save`, and starting from a snapshot."""
 
+import asyncio
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
 import miniet
@@ -106,3 +110,32 @@ def test_error_for_compacting_twice_explains_that_nothing_was_written_in_between
     frozen.load({"a": "2"})
     with pytest.raises(miniet.RequestError, match=r"has been compacted$"):
         frozen.compact(revision)
+
+
+def test_save_that_is_cancelled_during_its_sync_keeps_the_old_file(
+    tmp_path, monkeypatch
+):
+    async def main():
+        def sync(fd):
+            loop.call_soon_threadsafe(cancel)
+            return is_cancelled.wait()
+
+        def cancel():
+            saving.cancel()
+            is_cancelled.set()
+            pool.shutdown()  # the thread finishes before the task can react
+            loop.set_default_executor(ThreadPoolExecutor())
+
+        loop, is_cancelled = asyncio.get_running_loop(), threading.Event()
+        loop.set_default_executor(pool := ThreadPoolExecutor())
+        async with miniet.AsyncServer() as etcd:
+            with monkeypatch.context() as patch:
+                patch.setattr("miniet.common.system._full_sync", sync)
+                saving = asyncio.create_task(etcd.save(path))
+                with pytest.raises(asyncio.CancelledError):
+                    await saving
+
+    (path := tmp_path / "backup.db").write_bytes(b"old")
+    asyncio.run(main())
+    assert [*tmp_path.iterdir()] == [path]
+    assert path.read_bytes() == b"old"
