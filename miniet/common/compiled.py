@@ -2,9 +2,10 @@
 
 import os
 import sys
+from collections.abc import Iterator
 from importlib import machinery
 from importlib.util import find_spec
-from typing import Any
+from types import ModuleType
 
 INTERPRETED_VARIABLE = "MINIET_INTERPRETED"
 """If this variable is set to any text, a compiled miniet runs its Python sources."""
@@ -12,7 +13,6 @@ SET_BY_RESTART = "restarted"
 """The value of `INTERPRETED_VARIABLE` if `restart_interpreted`, not the user, set
 it."""
 _WANTS_SOURCES = bool(os.environ.get(INTERPRETED_VARIABLE))
-_PACKAGE_DIRECTORY = os.path.dirname(os.path.dirname(__file__))
 _SOURCES_FIRST = (
     (machinery.SourceFileLoader, machinery.SOURCE_SUFFIXES),
     (machinery.ExtensionFileLoader, machinery.EXTENSION_SUFFIXES),
@@ -26,16 +26,30 @@ class CompiledError(RuntimeError):
 
 def select_sources() -> None:
     """If `INTERPRETED_VARIABLE` is set, make miniet's imports prefer the sources."""
-    if _WANTS_SOURCES:
-        sys.path_hooks.insert(0, _source_finder)
-        for directory in (_PACKAGE_DIRECTORY, os.path.dirname(__file__)):
-            sys.path_importer_cache.pop(directory, None)
+    if _WANTS_SOURCES and is_compiled():
+        for name in ("miniet", "miniet.common"):  # later packages inherit the path
+            sys.modules[name].__path__ = _SourcePath(sys.modules[name].__path__)
 
 
-def _source_finder(directory: str) -> Any:
-    if not (directory + os.sep).startswith(_PACKAGE_DIRECTORY + os.sep):
-        raise ImportError("not a directory of miniet")
-    return machinery.FileFinder.path_hook(*_SOURCES_FIRST)(directory)
+class _SourcePath(list[str]):
+    """A package's `__path__`. Unlike an import hook, it affects no other package."""
+
+    def __iter__(self) -> Iterator[str]:
+        finders = sys.path_importer_cache  # any program may clear this cache
+        for directory in super().__iter__():
+            if not isinstance(finders.get(directory), _SourceFinder):
+                finders[directory] = _SourceFinder(directory, *_SOURCES_FIRST)
+            yield directory
+
+
+class _SourceFinder(machinery.FileFinder):
+    def find_spec(
+        self, fullname: str, target: ModuleType | None = None
+    ) -> machinery.ModuleSpec | None:
+        spec = super().find_spec(fullname, target)
+        if spec and (directories := spec.submodule_search_locations):
+            spec.submodule_search_locations = _SourcePath(directories)
+        return spec
 
 
 def is_compiled() -> bool:

@@ -99,7 +99,7 @@ def test_pytest_plugin_does_not_change_the_process_state_under_any_mock(run):
 def test_importing_miniet_changes_no_process_wide_setting(run):
     source = """
 before = settings()
-import miniet.cli.errors, miniet.client, miniet.diagnosis.report.units, miniet.testing
+import miniet.cli.errors, miniet.client, miniet.common.units, miniet.testing
 assert settings() == before
 
 import freezegun, rlcompleter

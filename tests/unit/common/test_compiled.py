@@ -112,3 +112,14 @@ def test_clearing_the_importer_cache_keeps_the_selected_build(
     code = f"{IS_COMPILED}; import sys; sys.path_importer_cache.clear(); {IS_COMPILED}"
     result = run(compiled, code, MINIET_INTERPRETED=variable)
     assert result == (0, f"{is_compiled}\n" * 2, "")
+
+
+def test_sources_are_selected_in_every_subpackage_without_an_import_hook(compiled):
+    (package := compiled / "miniet/outer/inner").mkdir(parents=True)
+    for module in ("../__init__", "__init__", "module"):
+        (package / f"{module}.py").touch()
+        (package / f"{module}{EXTENSION_SUFFIXES[0]}").write_bytes(b"not machine code")
+    code = "import sys; hooks = sys.meta_path + sys.path_hooks\n"
+    code += "import miniet.outer.inner.module\n"
+    code += "assert hooks == sys.meta_path + sys.path_hooks"
+    assert run(compiled, code, MINIET_INTERPRETED="1") == (0, "", "")
