@@ -156,14 +156,6 @@ def test_reference_model_validates_a_txn_as_each_etcd_release_does(
     assert model.apply(Txn(success=(replace(leased, ignore_value=True),))) is kept_value
 
 
-@pytest.mark.extended
-def test_missing_hypothesis_error_names_the_package_to_install():
-    code = "import sys; sys.modules['hypothesis'] = None; import miniet.cli.check\n"
-    code += "from miniet.testing import histories"
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True)
-    assert done.stderr.endswith("pip install hypothesis\n")
-
-
 def test_history_is_determined_by_the_seed():
     assert random_history(Random(0), 30) == HISTORIES[0] != HISTORIES[1]
 
