@@ -27,12 +27,18 @@ class CompiledError(RuntimeError):
 def select_sources() -> None:
     """If `INTERPRETED_VARIABLE` is set, make miniet's imports prefer the sources."""
     if _WANTS_SOURCES and is_compiled():
-        for name in ("miniet", "miniet.common"):  # later packages inherit the path
+        # These two are already imported; `_SourceFinder` handles the other packages.
+        for name in ("miniet", "miniet.common"):
             sys.modules[name].__path__ = _SourcePath(sys.modules[name].__path__)
 
 
 class _SourcePath(list[str]):
-    """A package's `__path__`. Unlike an import hook, it affects no other package."""
+    """A package's `__path__` that makes Python prefer `.py` files to compiled modules.
+
+    Python iterates over `__path__` for each import from the package. The iteration
+    installs a `_SourceFinder` for miniet's own directory, so other packages are
+    imported as usual.
+    """
 
     def __iter__(self) -> Iterator[str]:
         finders = sys.path_importer_cache  # any program may clear this cache
@@ -43,6 +49,8 @@ class _SourcePath(list[str]):
 
 
 class _SourceFinder(machinery.FileFinder):
+    """Gives each subpackage that it finds a `_SourcePath` too."""
+
     def find_spec(
         self, fullname: str, target: ModuleType | None = None
     ) -> machinery.ModuleSpec | None:

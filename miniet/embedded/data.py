@@ -113,6 +113,8 @@ class RootClient:
             ):
                 async for part in parts:
                     file.write(part.blob)
+                # Only the sync runs on a thread. The rename stays in this task, so
+                # that a cancelled save keeps the old file.
                 file.flush()
                 await asyncio.to_thread(sync_file, file.fileno())
         except OSError as error:
