@@ -1,6 +1,7 @@
 """Selects how miniet's modules load: compiled (see setup.py), or from their sources."""
 
 import os
+import pkgutil
 import sys
 from collections.abc import Iterator
 from importlib import machinery
@@ -26,7 +27,7 @@ class CompiledError(RuntimeError):
 
 def select_sources() -> None:
     """If `INTERPRETED_VARIABLE` is set, make miniet's imports prefer the sources."""
-    if _WANTS_SOURCES and is_compiled():
+    if _WANTS_SOURCES:
         # These two are already imported; `_SourceFinder` handles the other packages.
         for name in ("miniet", "miniet.common"):
             sys.modules[name].__path__ = _SourcePath(sys.modules[name].__path__)
@@ -41,10 +42,11 @@ class _SourcePath(list[str]):
     """
 
     def __iter__(self) -> Iterator[str]:
-        finders = sys.path_importer_cache  # any program may clear this cache
         for directory in super().__iter__():
-            if not isinstance(finders.get(directory), _SourceFinder):
-                finders[directory] = _SourceFinder(directory, *_SOURCES_FIRST)
+            # Replace Python's standard finder, also after its cache was cleared.
+            if type(pkgutil.get_importer(directory)) is machinery.FileFinder:
+                finder = _SourceFinder(directory, *_SOURCES_FIRST)
+                sys.path_importer_cache[directory] = finder
             yield directory
 
 

@@ -123,3 +123,20 @@ def test_sources_are_selected_in_every_subpackage_without_an_import_hook(compile
     code += "import miniet.outer.inner.module\n"
     code += "assert hooks == sys.meta_path + sys.path_hooks"
     assert run(compiled, code, MINIET_INTERPRETED="1") == (0, "", "")
+
+
+def test_reloading_miniet_keeps_the_sources_selected(compiled):
+    (compiled / "miniet/module.py").touch()
+    (compiled / f"miniet/module{EXTENSION_SUFFIXES[0]}").write_bytes(b"not code")
+    code = "import importlib, miniet, sys; importlib.reload(miniet)\n"
+    code += "sys.path_importer_cache.clear(); import miniet.module"
+    assert run(compiled, code, MINIET_INTERPRETED="1") == (0, "", "")
+
+
+def test_miniet_interpreted_env_var_works_in_a_zip_file(directory):
+    archive = shutil.make_archive(directory / "lib", "zip", directory, "miniet")
+    code = f"import sys; sys.path.insert(0, {archive!r}); {IMPORT}\n"
+    code += "print(miniet.__file__)"
+    status, printed, _ = run(directory, code, MINIET_INTERPRETED="1")
+    assert status == 0
+    assert archive in printed
