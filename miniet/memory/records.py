@@ -78,7 +78,7 @@ class Format:
             raise ValueError(f"{path}: the file is not JSON: {error}") from error
         except UnicodeDecodeError as error:
             raise ValueError(
-                f"{path}: the file is not UTF-8 text; save it as UTF-8, or create a "
+                f"{path}: the file is binary, or its text is not UTF-8; create a "
                 f"{self.name} file with `{self.writer}`"
             ) from error
         except ValueError as error:

@@ -117,7 +117,7 @@ def test_unknown_component_is_rejected() -> None:
     [
         (b"", "not JSON: Expecting value"),
         (b'{"format": ', "not JSON: Expecting value"),
-        (b"\xff\xfe\x00", "not UTF-8 text; save it as UTF-8"),
+        (b"\xff\xfe\x00", "binary, or its text is not UTF-8"),
         (b"[]", "this is not a miniet capture"),
     ],
     ids=["empty", "cut off", "binary", "list"],
