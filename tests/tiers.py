@@ -54,9 +54,9 @@ EXTENDED_SUITES = (
     "tests/unit/diagnosis/report/test_plot.py",
     "tests/unit/testing/test_check_cache.py",
     "tests/unit/testing/test_other_watchers.py",
-    "tests/unit/trace/test_key_shapes.py::test_sparkline_points_match_the_true_counts_of_new_keys",
-    "tests/unit/trace/test_key_table.py::test_key_table_values_match_the_true_values_for_random_workloads",
-    "tests/unit/trace/test_key_table.py::test_key_that_becomes_hot_late_",
+    "tests/unit/trace/keys/test_key_shapes.py::test_sparkline_points_match_the_true_counts_of_new_keys",
+    "tests/unit/trace/data/test_key_table.py::test_key_table_values_match_the_true_values_for_random_workloads",
+    "tests/unit/trace/data/test_key_table.py::test_key_that_becomes_hot_late_",
     "tests/unit/diagnosis/view/test_membership.py",
     f"{BOUNDARIES}[leases]",
     f"{BOUNDARIES}[new_keys]",
@@ -64,7 +64,7 @@ EXTENDED_SUITES = (
     "tests/integration/embedded/test_closing.py",
     "tests/integration/memory/test_outputs.py",
     "tests/unit/server/gateway/test_json.py::test_conversion_in_steps_gives_",
-    "tests/unit/trace/test_key_shapes.py::test_key_count_tracking_uses_bounded_memory",
+    "tests/unit/trace/keys/test_key_shapes.py::test_key_count_tracking_uses_bounded_memory",
 )
 """Their tests have the marker `extended`."""
 QUICK_TESTS = (

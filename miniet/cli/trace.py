@@ -30,9 +30,9 @@ from miniet.errors import MinietError
 from miniet.server.errors import ConfigError, StartError
 from miniet.server.settings.command_line import QUESTIONS, read_config, split_arguments
 from miniet.server.settings.config import Config
+from miniet.trace.data.result import Result
 from miniet.trace.memory_trace import result_of
-from miniet.trace.result import Result
-from miniet.trace.table import text_of
+from miniet.trace.output.table import text_of
 
 _KEPT_VARIABLES = {
     f"ETCDCTL_{name}"
@@ -124,7 +124,7 @@ def command(html_path: Path | None, flags: Sequence[str], program: list[str]) ->
             click.echo(text, err=True)
     finally:
         if html_path:
-            from miniet.trace.page import page_of
+            from miniet.trace.output.page import page_of
 
             name = Path(program[0]).name if program else ""
             save_report(page_of(result, name), html_path)

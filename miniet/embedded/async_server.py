@@ -413,7 +413,7 @@ class AsyncServer(MemberServer):
     async def set_tracing(self, on: bool) -> None:
         """Turn tracemalloc on or off; see `Server.set_tracing`."""
         if on:
-            from miniet.trace.block import import_ahead
+            from miniet.trace.tracer.block import import_ahead
 
             await import_ahead(self._clients.are_local)
         await super().set_tracing(on)
@@ -446,7 +446,7 @@ class AsyncServer(MemberServer):
     def _trace(
         self, *, only_marks: bool = False
     ) -> "AbstractAsyncContextManager[Handle]":
-        from miniet.trace.block import trace_memory
+        from miniet.trace.tracer.block import trace_memory
 
         is_alone = not self._clients.are_local
         return trace_memory(

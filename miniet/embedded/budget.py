@@ -20,7 +20,7 @@ from miniet.mvcc.records import scan_records
 from miniet.mvcc.revision import revision_key
 from miniet.raft import NO_LIMIT, EntryType
 from miniet.server.member.bootstrap import BuiltMember
-from miniet.trace.etcd_growth import heap_growth
+from miniet.trace.data.etcd_growth import heap_growth
 
 _RETAINED = (GoComponent.RAFT, GoComponent.MVCC, GoComponent.LEASE)
 _PREFIXES_SHOWN = 3

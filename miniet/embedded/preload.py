@@ -21,7 +21,7 @@ _HTTP_MODULES = (
 _TRACER_MODULES = (
     "miniet.embedded.sizes",
     "miniet.server.member.memory",
-    "miniet.trace.block",
+    "miniet.trace.tracer.block",
 )
 # `_CONTROL_LIBRARIES` and `_SERVER_LIBRARIES` are safe to import early. Importing them
 # does not make protobuf select its implementation (native or pure Python), so a test

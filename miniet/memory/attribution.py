@@ -4,7 +4,7 @@ A block is attributed by its innermost frame that lies in a component's package.
 other frames are skipped: the standard library, other libraries, tests, and miniet's
 other packages, such as `common`. So the nodes of a `SortedDict` are attributed to the
 component that fills it. A block without such a frame is unattributed. Blocks that a
-module directly in `memory` or `trace` allocates are also unattributed, so that
+module in `trace`, or directly in `memory`, allocates are also unattributed, so that
 measuring a server does not add to its size. A module's code is not attributed to the
 component that first imports it.
 
@@ -53,7 +53,8 @@ _FILE = itemgetter(0)
 
 ROOT = Path(__file__).parents[2]
 """The directory that holds the `miniet` package."""
-_MEASURING = {str(ROOT / "miniet" / name) for name in ("memory", "trace")}
+_MEMORY = str(ROOT / "miniet" / "memory")
+_TRACE = f"{ROOT / 'miniet' / 'trace'}{os.sep}"
 _PACKAGES = {component.value: component for component in Component} | {
     "auth": Component.ENGINE,  # tokens, and the permissions of active users
     "wire": Component.SERVER,  # connections and streams
@@ -133,7 +134,7 @@ def is_measurement(frames: Sequence[Frame]) -> bool:
 
 @lru_cache(maxsize=4096)
 def _is_measuring(file: str) -> bool:
-    return file.rpartition(os.sep)[0] in _MEASURING
+    return file.startswith(_TRACE) or file.rpartition(os.sep)[0] == _MEMORY
 
 
 @lru_cache(maxsize=4096)

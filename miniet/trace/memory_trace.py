@@ -12,10 +12,10 @@ from typing import Any
 from miniet.common.private_files import write_private
 from miniet.memory.capture import Capture
 from miniet.memory.components import Component
-from miniet.trace.end import TraceEnd
-from miniet.trace.result import Result
-from miniet.trace.samples import BACKEND_ROWS, HEAP
-from miniet.trace.table import text_of
+from miniet.trace.data.end import TraceEnd
+from miniet.trace.data.result import Result
+from miniet.trace.data.samples import BACKEND_ROWS, HEAP
+from miniet.trace.output.table import text_of
 
 _OTHER_NAMES = {"lease heap": Component.LEASE}
 
@@ -157,7 +157,7 @@ class MemoryTrace:
     def save_report(self, path: str | os.PathLike[str]) -> None:
         """Write an HTML report with the timeline and flame graphs."""
         from miniet.diagnosis.report.html.writer import write_page
-        from miniet.trace.page import page_of
+        from miniet.trace.output.page import page_of
 
         write_private(path, write_page(page_of(result_of(self))))
 
@@ -186,7 +186,7 @@ class MemoryTrace:
         if self._handle.result is None:
             return None
         from miniet.diagnosis.report import plot
-        from miniet.trace.chart import trace_png
+        from miniet.trace.output.chart import trace_png
 
         text = f"<pre>{escape(repr(self))}</pre>"
         try:

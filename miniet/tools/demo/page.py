@@ -13,9 +13,9 @@ from miniet.memory.components import Component
 from miniet.tools.demo.five_structures import STRUCTURES, new_server
 from miniet.tools.demo.screens import SCREENS
 from miniet.tools.demo.tracing import use_one_frame
+from miniet.trace.data.samples import BACKEND_ROWS, FILE
 from miniet.trace.memory_trace import MemoryTrace, result_of
-from miniet.trace.page import page_of
-from miniet.trace.samples import BACKEND_ROWS, FILE
+from miniet.trace.output.page import page_of
 
 _PAUSE_S_MIN, _PAUSE_S_MAX = 0.4, 4.0
 _PAUSE_SHARE = 0.6

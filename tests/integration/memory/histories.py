@@ -31,8 +31,8 @@ from miniet.memory.attribution import owner_of
 from miniet.memory.process import read_mapped_bytes
 from miniet.mvcc.compaction import CompactionJob
 from miniet.raft import MemoryStorage
-from miniet.trace import sampler
-from miniet.trace.samples import FILE, HEAP, HEAP_ROWS, IN_USE, MAPPED
+from miniet.trace.data.samples import FILE, HEAP, HEAP_ROWS, IN_USE, MAPPED
+from miniet.trace.tracer import sampler
 from tests.integration.memory import loads
 
 SIZE = r"(~ )?([+-]?[\d.]+ (?:[KMG]i)?B)"
@@ -194,7 +194,7 @@ def compare(seed, *, is_exhausted=False, load_count=8):
         )
         stack.enter_context(etcd)
         # The reference slows the server down, which must not earn the trace more ticks.
-        stack.enter_context(patch("miniet.trace.block.TICK_S", 1.0))
+        stack.enter_context(patch("miniet.trace.tracer.block.TICK_S", 1.0))
         if is_exhausted:
             stack.enter_context(patch.object(sampler.Sampler, "_has_time", _never))
         if is_remote:

@@ -9,7 +9,7 @@ from uuid import UUID
 from miniet.common.keys import key_text
 from miniet.common.units import parse_size, size
 from miniet.trace.memory_trace import result_of
-from miniet.trace.page import page_of
+from miniet.trace.output.page import page_of
 
 COLUMNS = ("Writes", "Written", "Sent", "Live", "History", "Live keys", "New keys")
 WORDS = (b"acl", b"audit", b"pods", b"policy", b"results", b"sched", b"tx", b"uploads")

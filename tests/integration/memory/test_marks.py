@@ -14,9 +14,9 @@ import miniet
 from miniet.client import SlowClient
 from miniet.common.units import MIB, parse_size
 from miniet.pb.rpc_pb2 import RangeRequest
-from miniet.trace import layout
-from miniet.trace.marks import Mark
-from miniet.trace.samples import Sample
+from miniet.trace.data.marks import Mark
+from miniet.trace.data.samples import Sample
+from miniet.trace.output import layout
 
 pytestmark = [pytest.mark.traced, pytest.mark.extended]
 

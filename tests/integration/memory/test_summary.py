@@ -16,11 +16,11 @@ from miniet.client import ClientError, EtcdClient, SlowClient
 from miniet.client.watch import watcher_of
 from miniet.common.units import KIB, MIB
 from miniet.pb.rpc_pb2 import TxnRequest, WatchCreateRequest
-from miniet.trace.block import Block
-from miniet.trace.causes import Causes, main_writers
-from miniet.trace.key_tally import range_name
+from miniet.trace.keys.key_tally import range_name
 from miniet.trace.memory_trace import result_of
-from miniet.trace.page import page_of
+from miniet.trace.output.causes import Causes, main_writers
+from miniet.trace.output.page import page_of
+from miniet.trace.tracer.block import Block
 from tests.integration.memory.key_loads import is_close, page_notes_of, table_of
 from tests.integration.memory.trace_clock import trace_clock
 from tests.support.served import wait_until
@@ -565,7 +565,7 @@ def close_marks_after_cancels(pauses_s, *, open_count):
     now_s = 0
     with (
         trace_clock(lambda: now_s),
-        patch("miniet.trace.counters.monotonic", lambda: now_s),
+        patch("miniet.trace.tracer.counters.monotonic", lambda: now_s),
         miniet.Server() as etcd,
         etcd.trace_memory() as trace,
     ):

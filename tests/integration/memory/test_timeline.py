@@ -10,10 +10,10 @@ import pytest
 
 import miniet
 from miniet.common.units import MIB
-from miniet.trace.marks import Mark
+from miniet.trace.data.marks import Mark
+from miniet.trace.data.samples import COUNT_MAX, HEAP, MAPPED, Sample, Samples
 from miniet.trace.memory_trace import result_of
-from miniet.trace.sampler import Sampler
-from miniet.trace.samples import COUNT_MAX, HEAP, MAPPED, Sample, Samples
+from miniet.trace.tracer.sampler import Sampler
 from tests.integration.memory.histories import block_of
 from tests.integration.memory.key_loads import page_notes_of
 from tests.support.served import wait_until

@@ -3,7 +3,7 @@
 from math import inf
 from unittest.mock import patch
 
-from miniet.trace.sampler import Sampler
+from miniet.trace.tracer.sampler import Sampler
 
 
 def trace_clock(read_s):
@@ -21,4 +21,4 @@ def measured_peaks():
     Its budget is in CPU time. On a busy machine it can run out, and the summary then
     lacks a component whose temporary objects no count explains.
     """
-    return patch("miniet.trace.sampler._OVERDRAFT", inf)
+    return patch("miniet.trace.tracer.sampler._OVERDRAFT", inf)

@@ -292,7 +292,10 @@ def patchable_calls(modules: Modules) -> Iterator[str]:
     """An embedded server uses no clock or sleep that a user's tests might patch."""
     packages = {"server", "embedded", "wal", "backend"}
     for module in modules.values():
-        if module.package not in packages and module.name != "miniet.trace.block":
+        if (
+            module.package not in packages
+            and module.name != "miniet.trace.tracer.block"
+        ):
             continue
         lines = [
             found.line
