@@ -37,7 +37,7 @@ for _hook in sys.meta_path:
 # Import `preload` before any mock is active. pyfakefs and `patch.dict(sys.modules)`
 # unload every module that was imported while they were active. If they unloaded
 # `preload`, its record of the modules to restore would be lost.
-from miniet.embedded.preload import preload_factories, restore_unloaded  # noqa: E402
+from miniet.embedded.setup.preload import preload_factories, restore_unloaded  # noqa: E402
 
 _HAS_STASH = hasattr(pytest, "StashKey")  # since pytest 7.0
 _new_key: Callable[[], Any] = pytest.StashKey if _HAS_STASH else object

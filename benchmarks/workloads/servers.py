@@ -18,7 +18,7 @@ from google.protobuf.message import Message
 from miniet.client import EtcdClient
 from miniet.common.compiled import INTERPRETED_VARIABLE
 from miniet.embedded.cluster.ports import free_ports
-from miniet.embedded.hosting.process import Process
+from miniet.embedded.processes.process import Process
 from miniet.pb import rpc_pb2
 
 ANSWER_TIMEOUT_S = 60.0

@@ -25,18 +25,18 @@ from miniet.clock import MovableClock, to_seconds
 from miniet.common.system import green_library
 from miniet.embedded import time_travel
 from miniet.embedded.data import RootClient, restore
-from miniet.embedded.faults import Faults
-from miniet.embedded.held_calls import AsyncHeldCalls
-from miniet.embedded.holds import AsyncHold
-from miniet.embedded.hosting.process import check_can_start
-from miniet.embedded.methods import Scope, Selector, calls_of
-from miniet.embedded.options import Options
-from miniet.embedded.own_clients import OwnClients
-from miniet.embedded.preload import preload_http, preload_tracer
-from miniet.embedded.recorder import AsyncRecording, Recorder
-from miniet.embedded.results import Failure
-from miniet.embedded.second_endpoint import AsyncSecondEndpoint, proxy
-from miniet.embedded.security import Users
+from miniet.embedded.faults.faults import Faults
+from miniet.embedded.faults.held_calls import AsyncHeldCalls
+from miniet.embedded.faults.holds import AsyncHold
+from miniet.embedded.faults.methods import Scope, Selector, calls_of
+from miniet.embedded.faults.recorder import AsyncRecording, Recorder
+from miniet.embedded.faults.results import Failure
+from miniet.embedded.processes.process import check_can_start
+from miniet.embedded.proxy.second_endpoint import AsyncSecondEndpoint, proxy
+from miniet.embedded.setup.options import Options
+from miniet.embedded.setup.own_clients import OwnClients
+from miniet.embedded.setup.preload import preload_http, preload_tracer
+from miniet.embedded.setup.security import Users
 from miniet.errors import RequestError
 from miniet.memory.tracing import TracingError
 from miniet.server.errors import NotRunningError, StartError

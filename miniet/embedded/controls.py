@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Any, Literal, cast, overload
 
 from miniet.clock import monotonic
 from miniet.common.keys import to_bytes
-from miniet.embedded.arguments import decode_pairs, encode_pairs
-from miniet.embedded.hosting.link import Link
-from miniet.embedded.methods import Scope
-from miniet.embedded.own_clients import OwnClients
-from miniet.embedded.results import Failure, HeldCalls, Hold, Recording
-from miniet.embedded.second_endpoint import SecondEndpoint, proxy
+from miniet.embedded.faults.methods import Scope
+from miniet.embedded.faults.results import Failure, HeldCalls, Hold, Recording
+from miniet.embedded.link import Link
+from miniet.embedded.proxy.second_endpoint import SecondEndpoint, proxy
+from miniet.embedded.setup.arguments import decode_pairs, encode_pairs
+from miniet.embedded.setup.own_clients import OwnClients
 from miniet.server.errors import NotRunningError
 from miniet.server.settings.keywords import DataDir
 

@@ -15,7 +15,7 @@ from miniet.common.directories import TemporaryDirectory
 from miniet.common.keys import prefix_range, to_bytes
 from miniet.common.private_files import copy_private, replace_private
 from miniet.common.system import sync_file
-from miniet.embedded.arguments import decode_pairs, encode_pairs
+from miniet.embedded.setup.arguments import decode_pairs, encode_pairs
 from miniet.errors import DataError, RequestError
 from miniet.pb import rpc_pb2
 from miniet.server.rpc.local_calls import LocalClient

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Any, Literal, Self
 from miniet.clock import to_seconds
 from miniet.common.system import green_library
 from miniet.embedded.controls import Controls
-from miniet.embedded.hosting.link import Link, Listeners, ServerLink
-from miniet.embedded.hosting.process import check_can_start
-from miniet.embedded.options import Options
-from miniet.embedded.own_clients import OwnClients
-from miniet.embedded.preload import preload_thread, restore_unloaded
-from miniet.embedded.security import Certificates
+from miniet.embedded.link import Link, Listeners, ServerLink
+from miniet.embedded.processes.process import check_can_start
+from miniet.embedded.setup.options import Options
+from miniet.embedded.setup.own_clients import OwnClients
+from miniet.embedded.setup.preload import preload_thread, restore_unloaded
+from miniet.embedded.setup.security import Certificates
 from miniet.server.errors import NotRunningError, StartError
 from miniet.server.settings.config import Config
 from miniet.server.settings.keywords import DataDir

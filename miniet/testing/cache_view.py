@@ -5,7 +5,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from miniet.embedded.methods import Scope
+from miniet.embedded.faults.methods import Scope
 
 
 class CacheView:

@@ -65,7 +65,7 @@ from miniet.testing.targets import UNUSED_KEY
 from miniet.testing.validation import normalized
 
 if TYPE_CHECKING:
-    from miniet.embedded.second_endpoint import SecondEndpoint
+    from miniet.embedded.proxy.second_endpoint import SecondEndpoint
     from miniet.embedded.server import Server
 
 _WRITES = Put, DeleteRange, Txn, Grant, Revoke

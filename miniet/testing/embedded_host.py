@@ -10,7 +10,7 @@ from miniet.clock import monotonic
 from miniet.common.callbacks import check_result
 from miniet.embedded.cluster.cluster import Cluster
 from miniet.embedded.cluster.member import Member
-from miniet.embedded.options import Options
+from miniet.embedded.setup.options import Options
 from miniet.errors import MinietError
 from miniet.pb.rpc_pb2 import StatusRequest, StatusResponse
 from miniet.testing.api import Restart

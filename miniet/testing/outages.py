@@ -9,12 +9,12 @@ from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING
 
 from miniet.clock import monotonic, to_seconds
-from miniet.embedded.hosting.process import pause
+from miniet.embedded.processes.process import pause
 from miniet.testing.arguments import check_outage_arguments
 
 if TYPE_CHECKING:
-    from miniet.embedded.results import HeldCalls
-    from miniet.embedded.second_endpoint import SecondEndpoint
+    from miniet.embedded.faults.results import HeldCalls
+    from miniet.embedded.proxy.second_endpoint import SecondEndpoint
     from miniet.embedded.server import Server
 
 PATIENCE_S = 10.0

@@ -12,7 +12,7 @@ from miniet.client import ClientError, EtcdClient
 from miniet.client.channel import Closer, open_channel
 from miniet.client.etcd import STALE_TOKEN
 from miniet.clock import monotonic
-from miniet.embedded.hosting.process import pause
+from miniet.embedded.processes.process import pause
 from miniet.pb import rpc_pb2
 from miniet.testing import wire
 from miniet.testing.api import (

@@ -13,7 +13,7 @@ from miniet.client.endpoint import without_userinfo
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.private_files import open_private
 from miniet.embedded.cluster.ports import free_ports, release_ports
-from miniet.embedded.hosting.process import Process, ProcessGroup
+from miniet.embedded.processes.process import Process, ProcessGroup
 from miniet.errors import MinietError
 from miniet.testing.api import Restart
 from miniet.testing.embedded_host import EXIT_S

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from socketserver import BaseRequestHandler, ThreadingTCPServer
 
-from miniet.embedded.gate import forward
+from miniet.embedded.proxy.gate import forward
 
 
 @contextmanager

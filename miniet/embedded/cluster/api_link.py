@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Any
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.private_files import replace_private
 from miniet.embedded.cluster import status
-from miniet.embedded.gate_faults import GateFaults
-from miniet.embedded.hosting.link import Link
-from miniet.embedded.hosting.process import Process
-from miniet.embedded.own_clients import OwnClients
-from miniet.embedded.security import Users
+from miniet.embedded.link import Link
+from miniet.embedded.processes.process import Process
+from miniet.embedded.proxy.gate_faults import GateFaults
+from miniet.embedded.setup.own_clients import OwnClients
+from miniet.embedded.setup.security import Users
 from miniet.errors import MinietError, RequestError
 from miniet.server.errors import NotRunningError, UnsupportedError
 

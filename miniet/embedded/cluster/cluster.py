@@ -23,14 +23,14 @@ from miniet.embedded.cluster.layout import (
 from miniet.embedded.cluster.member import MINIET, Member, is_miniet
 from miniet.embedded.cluster.ports import free_ports, release_ports
 from miniet.embedded.cluster.status import UNKNOWN
-from miniet.embedded.gate import UNNAMED
-from miniet.embedded.gate_faults import GateFaults
-from miniet.embedded.gates import Gates
-from miniet.embedded.hosting.process import ProcessGroup, check_can_start, pause
-from miniet.embedded.options import is_frozen_clock
-from miniet.embedded.own_clients import OwnClients
-from miniet.embedded.preload import preload_controls
-from miniet.embedded.security import Certificates, Users
+from miniet.embedded.processes.process import ProcessGroup, check_can_start, pause
+from miniet.embedded.proxy.gate import UNNAMED
+from miniet.embedded.proxy.gate_faults import GateFaults
+from miniet.embedded.proxy.gates import Gates
+from miniet.embedded.setup.options import is_frozen_clock
+from miniet.embedded.setup.own_clients import OwnClients
+from miniet.embedded.setup.preload import preload_controls
+from miniet.embedded.setup.security import Certificates, Users
 from miniet.errors import MinietError
 from miniet.server.errors import (
     ConfigError,

@@ -13,14 +13,14 @@ from miniet.common.private_files import open_private
 from miniet.embedded.cluster.api_link import ApiLink
 from miniet.embedded.cluster.status import MemberStatus, read_release
 from miniet.embedded.controls import Controls
-from miniet.embedded.gate_faults import GateFaults
 from miniet.embedded.hosting.child_link import COMMAND, ChildLink
-from miniet.embedded.hosting.launch import python_command
-from miniet.embedded.hosting.link import Link
-from miniet.embedded.hosting.process import STOP_S_MAX, Process, check_can_start
-from miniet.embedded.own_clients import OwnClients
-from miniet.embedded.preload import is_test_run, restore_unloaded
-from miniet.embedded.security import Users
+from miniet.embedded.link import Link
+from miniet.embedded.processes.launch import python_command
+from miniet.embedded.processes.process import STOP_S_MAX, Process, check_can_start
+from miniet.embedded.proxy.gate_faults import GateFaults
+from miniet.embedded.setup.own_clients import OwnClients
+from miniet.embedded.setup.preload import is_test_run, restore_unloaded
+from miniet.embedded.setup.security import Users
 from miniet.errors import MinietError
 from miniet.releases import APPLY_LAG_MAX
 from miniet.server.errors import NotRunningError, StartError

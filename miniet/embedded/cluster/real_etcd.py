@@ -14,13 +14,13 @@ from miniet.common.directories import TemporaryDirectory
 from miniet.embedded.cluster.cluster import Cluster
 from miniet.embedded.cluster.member import Member
 from miniet.embedded.cluster.ports import free_ports, keeping_reserved, release_ports
-from miniet.embedded.gate_faults import GateFaults
-from miniet.embedded.gates import Gates
-from miniet.embedded.hosting.link import Listeners, ServerLink
-from miniet.embedded.hosting.process import ProcessGroup, check_can_start
-from miniet.embedded.options import Options
-from miniet.embedded.own_clients import OwnClients
+from miniet.embedded.link import Listeners, ServerLink
+from miniet.embedded.processes.process import ProcessGroup, check_can_start
+from miniet.embedded.proxy.gate_faults import GateFaults
+from miniet.embedded.proxy.gates import Gates
 from miniet.embedded.server import Server
+from miniet.embedded.setup.options import Options
+from miniet.embedded.setup.own_clients import OwnClients
 from miniet.releases import Release, release_of
 from miniet.server.errors import StartError, UnsupportedError
 from miniet.server.settings.command_line import FLAG_OF_NAME

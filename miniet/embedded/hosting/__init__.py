@@ -3,7 +3,6 @@
     Link ─┬─ ThreadLink ───────────────────────┬─► HostedServer
           └─ ChildLink ─► Pipe ─► child.main ──┘
 
-`process` and `launch` start children that end with the program; `Cluster` uses them for
-its members and gates. Only `hosted`, `thread_link` and `child` import the server, so a
-program whose servers are all in child processes never loads it.
+Only `hosted`, `thread_link` and `child` import the server, so a program whose servers
+are all in child processes never loads it.
 """

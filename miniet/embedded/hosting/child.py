@@ -23,11 +23,11 @@ from typing import Any, NoReturn
 from miniet.common.system import raise_open_files_limit
 from miniet.common.terminal import escape
 from miniet.embedded.hosting.hosted import HostedServer
-from miniet.embedded.hosting.pipe import HEADER, encode
-from miniet.embedded.options import Options
-from miniet.embedded.own_clients import Disconnects, OwnClients
-from miniet.embedded.preload import preload_http
-from miniet.embedded.security import Users
+from miniet.embedded.processes.pipe import HEADER, encode
+from miniet.embedded.setup.options import Options
+from miniet.embedded.setup.own_clients import Disconnects, OwnClients
+from miniet.embedded.setup.preload import preload_http
+from miniet.embedded.setup.security import Users
 from miniet.errors import MinietError
 from miniet.server import serve
 from miniet.server.errors import NotRunningError

@@ -9,12 +9,12 @@ from threading import RLock, get_ident
 from typing import Any
 
 from miniet.clock import monotonic
-from miniet.embedded.hosting.launch import python_command
-from miniet.embedded.hosting.link import Link, ServerLink
-from miniet.embedded.hosting.process import Process, ProcessGroup
-from miniet.embedded.options import Options
-from miniet.embedded.own_clients import Disconnects, OwnClients
-from miniet.embedded.results import Live
+from miniet.embedded.faults.results import Live
+from miniet.embedded.link import Link, ServerLink
+from miniet.embedded.processes.launch import python_command
+from miniet.embedded.processes.process import Process, ProcessGroup
+from miniet.embedded.setup.options import Options
+from miniet.embedded.setup.own_clients import Disconnects, OwnClients
 from miniet.errors import MinietError
 from miniet.server.errors import NotRunningError
 

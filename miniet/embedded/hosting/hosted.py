@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Any
 
 from miniet.embedded import time_travel
 from miniet.embedded.async_server import AsyncServer
-from miniet.embedded.holds import calling_thread
-from miniet.embedded.hosting.link import Listeners
-from miniet.embedded.options import Options
-from miniet.embedded.own_clients import OwnClients
-from miniet.embedded.results import Live
-from miniet.embedded.security import Users
+from miniet.embedded.faults.holds import calling_thread
+from miniet.embedded.faults.results import Live
+from miniet.embedded.link import Listeners
+from miniet.embedded.setup.options import Options
+from miniet.embedded.setup.own_clients import OwnClients
+from miniet.embedded.setup.security import Users
 from miniet.errors import RequestError
 from miniet.memory import tracing
 from miniet.server.errors import NotRunningError, StartError

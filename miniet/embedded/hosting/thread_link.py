@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Any
 
 from miniet.embedded.hosting.hosted import HostedServer
-from miniet.embedded.hosting.link import ServerLink
+from miniet.embedded.link import ServerLink
 from miniet.server.errors import NotRunningError
 from miniet.server.node import NEW_EVENT_LOOP
 

@@ -13,7 +13,7 @@ from miniet.client.calls import LONG_TIMEOUT_S, Event
 from miniet.client.watch import WatchStream
 from miniet.clock import to_seconds
 from miniet.embedded.cluster.member import Member
-from miniet.embedded.hosting.process import pause
+from miniet.embedded.processes.process import pause
 from miniet.node.toy_node import ELECTION_TIMEOUT_S, STRUCTURES
 from miniet.pb import rpc_pb2 as pb
 

@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from miniet.embedded.hosting.process import pause
+from miniet.embedded.processes.process import pause
 from miniet.errors import MinietError
 from miniet.memory.predict.go_sizes import Go
 from miniet.memory.process import ProcessMemory, read_process, reset_peak

@@ -10,7 +10,7 @@ import threading
 from contextlib import suppress
 from dataclasses import asdict
 
-from miniet.embedded.hosting.launch import python_command
+from miniet.embedded.processes.launch import python_command
 from miniet.errors import MinietError
 from miniet.tools.explore.projection import Settings, project
 

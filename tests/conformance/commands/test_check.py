@@ -565,7 +565,7 @@ def test_check_prints_the_last_output_of_a_server_that_never_becomes_ready(
         logs = Path(tempfile.gettempdir()).glob("miniet-*/output")
         return next(ticks) * 1e3 * any(b"waiting" in log.read_bytes() for log in logs)
 
-    monkeypatch.setattr("miniet.embedded.hosting.process.monotonic", clock)
+    monkeypatch.setattr("miniet.embedded.processes.process.monotonic", clock)
     monkeypatch.setattr(servers, "_DATA_BYTES", None)
     result = check("--", "sh", "-c", script)
     assert (result.exit_code, result.stdout) == (2, "")

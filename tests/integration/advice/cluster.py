@@ -10,7 +10,7 @@ from typing import Self
 
 from miniet.client import EtcdClient
 from miniet.embedded.cluster.ports import free_ports
-from miniet.embedded.gate import UNNAMED, PeerGate
+from miniet.embedded.proxy.gate import UNNAMED, PeerGate
 from miniet.pb import rpc_pb2
 from tests.integration.advice.patient import Patient, quick_flags, wait_answering
 from tests.support.binaries import find_binary

@@ -6,8 +6,8 @@ import sys
 
 import pytest
 
-from miniet.embedded import preload
 from miniet.embedded.controls import Controls
+from miniet.embedded.setup import preload
 from tests.support.real_etcd import ETCD
 
 USES = """

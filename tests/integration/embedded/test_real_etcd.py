@@ -16,7 +16,7 @@ import asyncio
 import pytest
 import miniet
 from miniet.client import ClientError, EtcdClient
-from miniet.embedded.security import Users
+from miniet.embedded.setup.security import Users
 from miniet.pb import rpc_pb2
 
 

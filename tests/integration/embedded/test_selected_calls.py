@@ -12,7 +12,7 @@ import pytest
 
 import miniet
 from miniet.client import ClientError, EtcdClient
-from miniet.embedded.methods import name_of
+from miniet.embedded.faults.methods import name_of
 from miniet.pb import rpc_pb2, v3election_pb2, v3lock_pb2
 from tests.support.served import wait_until
 

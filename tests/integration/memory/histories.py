@@ -25,7 +25,7 @@ import miniet
 from miniet.backend import Backend
 from miniet.common import steps
 from miniet.common.units import KIB, MIB, parse_size
-from miniet.embedded.own_clients import OwnClients
+from miniet.embedded.setup.own_clients import OwnClients
 from miniet.memory import stacks
 from miniet.memory.attribution import owner_of
 from miniet.memory.process import read_mapped_bytes

@@ -102,7 +102,7 @@ ONLY_IN: dict[str, set[str]] = {
     "hpack": {"wire"},
     "httptools": {"server"},
     "prometheus_client": {"server", "diagnosis.evidence"},
-    "trustme": {"embedded.security"},
+    "trustme": {"embedded.setup.security"},
     "google": {"pb", "embedded", "server", "client", "diagnosis.evidence", "node"}
     | {"tools.comparison"},
     "lmdb": {"backend"},

@@ -9,7 +9,7 @@ import pytest
 from miniet.client import ClientError, EtcdClient
 from miniet.client.watch import watcher_of
 from miniet.common.keys import prefix_range
-from miniet.embedded.methods import Scope
+from miniet.embedded.faults.methods import Scope
 from miniet.testing import check_cache, outages
 from tests.unit.testing.example_caches import (
     CORRECT,

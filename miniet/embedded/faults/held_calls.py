@@ -7,11 +7,16 @@ from dataclasses import dataclass
 from typing import Any
 
 from miniet.clock import to_seconds
-from miniet.embedded.arguments import check_count
-from miniet.embedded.holds import Holds
-from miniet.embedded.methods import LISTED_CALLS_MAX, Selector, describe, list_calls
-from miniet.embedded.results import HOLD_ENDED, WAIT_S
-from miniet.embedded.waiting import Changes
+from miniet.embedded.faults.holds import Holds
+from miniet.embedded.faults.methods import (
+    LISTED_CALLS_MAX,
+    Selector,
+    describe,
+    list_calls,
+)
+from miniet.embedded.faults.results import HOLD_ENDED, WAIT_S
+from miniet.embedded.faults.waiting import Changes
+from miniet.embedded.setup.arguments import check_count
 
 _RELEASE_S = 10.0
 """Total time for running released calls one by one. When it is up, the current call is

@@ -5,8 +5,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniet.embedded.preload import restore_unloaded
-from miniet.embedded.security import Certificates, Users
+from miniet.embedded.setup.preload import restore_unloaded
+from miniet.embedded.setup.security import Certificates, Users
 
 if TYPE_CHECKING:
     from miniet.client.etcd import SharedClient

@@ -11,7 +11,7 @@ from typing import IO
 
 from miniet.clock import monotonic
 from miniet.common.system import keep_from_forks, require_real_files
-from miniet.embedded.hosting.pipe import Pipe
+from miniet.embedded.processes.pipe import Pipe
 from miniet.server.errors import StartError
 
 STOP_S_MAX = 30.0

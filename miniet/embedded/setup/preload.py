@@ -8,10 +8,11 @@ import duplicates classes, and crashes protobuf's native module.
 import sys
 from contextlib import suppress
 from importlib import import_module
+from importlib.machinery import ModuleSpec
+from traceback import walk_stack
 from types import ModuleType
 
 from miniet.common.system import has_fake_files
-from miniet.embedded.mocks import is_stubbed, may_use_mocks
 
 _HTTP_MODULES = (
     "miniet.server.http.metrics_page",
@@ -111,3 +112,19 @@ def _preload(*names: str) -> None:
     new = {name: loaded[name] for name in loaded.keys() - before}
     if added := [name for name in names if name in new]:
         _imported[added[0]] = new
+
+
+def may_use_mocks() -> bool:
+    """Return whether this program runs tests, or has imported a mock library."""
+    if any(map(sys.modules.get, ("pytest", "unittest.mock", "mock", "pyfakefs"))):
+        return True
+    # Look for `unittest` on the call stack instead of in `sys.modules`, because
+    # matplotlib imports it outside of tests too.
+    callers = (frame.f_globals for frame, _ in walk_stack(sys._getframe()))
+    return any(str(each.get("__name__")).startswith("unittest.") for each in callers)
+
+
+def is_stubbed(name: str) -> bool:
+    """Return whether a test has replaced or hidden a module in `sys.modules`."""
+    spec = getattr(sys.modules.get(name), "__spec__", None)
+    return name in sys.modules and not isinstance(spec, ModuleSpec)

@@ -15,10 +15,10 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from miniet.embedded.gate import ClientGate, PeerGate
-from miniet.embedded.hosting.launch import python_command
-from miniet.embedded.hosting.pipe import Pipe
-from miniet.embedded.hosting.process import Process
+from miniet.embedded.processes.launch import python_command
+from miniet.embedded.processes.pipe import Pipe
+from miniet.embedded.processes.process import Process
+from miniet.embedded.proxy.gate import ClientGate, PeerGate
 from miniet.server.errors import NotRunningError, StartError
 
 
@@ -41,7 +41,7 @@ class Gates:
         Raises:
             StartError: a port is in use.
         """
-        command = python_command("miniet.embedded.gates")
+        command = python_command("miniet.embedded.proxy.gates")
         self._process = Process(command, process_group, has_pipe=True)
         try:
             if problem := self._ask((ports, client_ports or {}, host)):

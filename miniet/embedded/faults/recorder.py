@@ -5,10 +5,10 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from miniet.clock import monotonic, to_seconds
-from miniet.embedded.arguments import check_count
-from miniet.embedded.methods import LASTING_STREAMS, Selector, is_call, name_of
-from miniet.embedded.results import RECORDING_ENDED, WAIT_S, Call, RecordedCalls
-from miniet.embedded.waiting import Changes
+from miniet.embedded.faults.methods import LASTING_STREAMS, Selector, is_call, name_of
+from miniet.embedded.faults.results import RECORDING_ENDED, WAIT_S, Call, RecordedCalls
+from miniet.embedded.faults.waiting import Changes
+from miniet.embedded.setup.arguments import check_count
 from miniet.server.rpc.calls import MethodCalls
 from miniet.server.rpc.rpc_errors import Code
 

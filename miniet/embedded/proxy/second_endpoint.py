@@ -10,9 +10,9 @@ from contextlib import (
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from miniet.embedded.gate_faults import GateFaults
-from miniet.embedded.gates import Gates
-from miniet.embedded.own_clients import OwnClients
+from miniet.embedded.proxy.gate_faults import GateFaults
+from miniet.embedded.proxy.gates import Gates
+from miniet.embedded.setup.own_clients import OwnClients
 from miniet.server.errors import UnsupportedError
 
 if TYPE_CHECKING:

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from functools import cached_property
 
-from miniet.embedded.gates import Gates
-from miniet.embedded.own_clients import OwnClients
+from miniet.embedded.proxy.gates import Gates
+from miniet.embedded.setup.own_clients import OwnClients
 
 
 class GateFaults:

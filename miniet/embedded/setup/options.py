@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any, Self
 
 from miniet.common.system import unsupported
-from miniet.embedded.preload import is_test_run, preload_controls
-from miniet.embedded.security import Certificates, Users
+from miniet.embedded.setup.preload import is_test_run, preload_controls
+from miniet.embedded.setup.security import Certificates, Users
 from miniet.server.errors import ConfigError, StartError
 from miniet.server.settings.config import Config
 from miniet.server.settings.keywords import (

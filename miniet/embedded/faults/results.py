@@ -8,15 +8,15 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Self, overload
 
 from miniet.clock import monotonic, to_seconds
-from miniet.embedded.arguments import check_count
-from miniet.embedded.hosting.link import Link
-from miniet.embedded.hosting.process import pause
-from miniet.embedded.methods import (
+from miniet.embedded.faults.methods import (
     LISTED_CALLS_MAX,
     UNREAD_STREAM,
     describe,
     list_calls,
 )
+from miniet.embedded.link import Link
+from miniet.embedded.processes.process import pause
+from miniet.embedded.setup.arguments import check_count
 from miniet.server.errors import NotRunningError
 
 if TYPE_CHECKING:

@@ -9,12 +9,11 @@ from functools import partial
 from typing import Any
 
 from miniet.clock import monotonic, to_seconds
-from miniet.embedded.arguments import check_count
-from miniet.embedded.black_hole import BlackHole
 from miniet.embedded.data import RootClient
-from miniet.embedded.held_calls import AsyncHeldCalls, Turn
-from miniet.embedded.holds import Holds
-from miniet.embedded.methods import (
+from miniet.embedded.faults.black_hole import BlackHole
+from miniet.embedded.faults.held_calls import AsyncHeldCalls, Turn
+from miniet.embedded.faults.holds import Holds
+from miniet.embedded.faults.methods import (
     LASTING_STREAMS,
     UNREAD_STREAM,
     Scope,
@@ -23,7 +22,8 @@ from miniet.embedded.methods import (
     is_call,
     name_of,
 )
-from miniet.embedded.results import Failure
+from miniet.embedded.faults.results import Failure
+from miniet.embedded.setup.arguments import check_count
 from miniet.engine.errors import StoppedError
 from miniet.engine.requests import AlarmAction, AlarmType, RequestKind
 from miniet.errors import RequestError

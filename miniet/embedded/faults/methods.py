@@ -7,7 +7,7 @@ from difflib import get_close_matches
 from typing import TYPE_CHECKING, Any, Self
 
 from miniet.common.keys import prefix_range, to_bytes
-from miniet.embedded.gate import is_proxied
+from miniet.embedded.proxy.gate import is_proxied
 
 if TYPE_CHECKING:
     from miniet.server.rpc.calls import MethodCalls

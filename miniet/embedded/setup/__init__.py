@@ -1,0 +1,7 @@
+"""What a server needs before it starts.
+
+options, arguments  the validated arguments of a server, and of its methods
+security            generated certificates and initial users
+own_clients         the clients that `client()` returns
+preload             imports that must precede a test's mocks
+"""
