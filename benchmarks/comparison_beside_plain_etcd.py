@@ -19,9 +19,10 @@ from urllib.request import ProxyHandler, build_opener
 from miniet import Cluster, compare_memory
 from miniet.client import SlowClient
 from miniet.common.units import KIB, MIB
-from miniet.diagnosis.evidence.profiles.components import GoProfile
 from miniet.memory.process import read_process, reset_peak
 from miniet.memory.structures import ON_HEAP, go_heap_sizes
+from miniet.probe.heap_owners import bytes_by_component
+from miniet.probe.heap_profile import parse_text
 
 
 def one_key(etcd):
@@ -86,9 +87,9 @@ def on_plain_etcd(experiment, binary):
                 still_open = stage  # keeps the watch streams until the profile
             for _ in range(3):
                 with opener.open(f"{member.url}/debug/pprof/heap?gc=1&debug=1") as page:
-                    profile = GoProfile.parse(page.read().decode())
+                    profile = parse_text(page.read().decode())
             del still_open
-    sizes = go_heap_sizes(profile.bytes_by_component)
+    sizes = go_heap_sizes(bytes_by_component(profile))
     return process.resident_bytes, process.peak_resident_bytes, largest(sizes)
 
 

@@ -20,8 +20,8 @@ from miniet.client import NO_CREDENTIALS
 from miniet.common.units import MIB, size
 from miniet.diagnosis.evidence.history.recorder import MemberProbe, Recorder
 from miniet.diagnosis.evidence.history.recording import BYTES_MIN, RecordingFile
-from miniet.diagnosis.evidence.metrics import parse_series
 from miniet.diagnosis.evidence.series import METRICS
+from miniet.probe.metrics import parse_series
 from tests.support.member_series import DAY, START_S, Load, list_burst, simulate
 from tests.support.prometheus import backfill, prometheus
 from tests.support.real_etcd import RealEtcd

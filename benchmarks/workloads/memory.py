@@ -14,9 +14,9 @@ from workloads.http2 import Connection
 from workloads.servers import Running, fill, first_put, key, running
 
 from miniet.client import EtcdClient
-from miniet.diagnosis.evidence import read_capture
 from miniet.memory.components import Component
 from miniet.pb import rpc_pb2
+from miniet.probe.capture import read_capture
 
 TARGETS = ("miniet_traced", "miniet", "etcd")
 

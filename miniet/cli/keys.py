@@ -17,9 +17,6 @@ from miniet.common.directories import TemporaryDirectory
 from miniet.common.private_files import open_private
 from miniet.common.terminal import escape
 from miniet.common.units import counted, duration, number, size
-from miniet.diagnosis.evidence.endpoint.capture import own_capture
-from miniet.diagnosis.evidence.endpoint.etcd_reader import capture_etcd
-from miniet.diagnosis.evidence.endpoint.etcd_server import EtcdServer
 from miniet.diagnosis.evidence.endpoint.key_pages import (
     LOADED_VALUES_MAX,
     KeyReader,
@@ -37,6 +34,8 @@ from miniet.memory.capture import Capture, Source
 from miniet.memory.prefix_table import PrefixTable, table_of
 from miniet.memory.prefixes import DEPTH_MAX, PrefixTally
 from miniet.memory.records import to_json
+from miniet.probe.capture import capture_etcd, own_capture
+from miniet.probe.etcd_server import EtcdServer
 from miniet.releases import release_of
 
 _OF_LOG = ("log_entry_count", "log_bytes")

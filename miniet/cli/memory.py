@@ -23,8 +23,6 @@ from miniet.common.private_files import open_private
 from miniet.common.terminal import escape
 from miniet.common.units import parse_seconds
 from miniet.diagnosis.doctor.ledger import Ledger
-from miniet.diagnosis.evidence import set_tracing
-from miniet.diagnosis.evidence.endpoint.capture import read_snapshot
 from miniet.diagnosis.report import text
 from miniet.diagnosis.report.html.memory import diff_page, memory_page
 from miniet.diagnosis.report.live import view
@@ -33,6 +31,7 @@ from miniet.errors import MinietError
 from miniet.memory.capture import Capture
 from miniet.memory.predict.prediction import Prediction
 from miniet.memory.records import to_json
+from miniet.probe.capture import read_snapshot, set_tracing
 
 _WATCH_S = 2.0
 _TRACING = {

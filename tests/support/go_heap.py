@@ -3,7 +3,8 @@
 from math import sqrt
 from urllib.request import ProxyHandler, build_opener
 
-from miniet.diagnosis.evidence.profiles.components import GoProfile
+from miniet.probe.heap_owners import bytes_by_component
+from miniet.probe.heap_profile import parse_text
 
 EXACT_PROFILE = {"GODEBUG": "memprofilerate=4096"}
 """By default Go samples every 512 KiB, which is too coarse for a few MiB."""
@@ -24,4 +25,4 @@ def live_heap(url):
     for _ in range(3):  # the second collection empties gRPC's buffer pools
         with opener.open(f"{url}/debug/pprof/heap?gc=1&debug=1", timeout=60) as page:
             text = page.read().decode()
-    return GoProfile.parse(text).bytes_by_component
+    return bytes_by_component(parse_text(text))

@@ -4,7 +4,7 @@ import random
 from dataclasses import dataclass
 
 from miniet.common.units import MIB
-from miniet.diagnosis.evidence.metrics import MetricSample
+from miniet.probe.metrics import MetricSample
 
 START_S = 1_741_000_000
 HOUR, DAY = 3600, 86400

@@ -5,9 +5,9 @@ import re
 import pytest
 
 from miniet.client import EtcdClient
-from miniet.diagnosis.evidence.endpoint.raft_log import LogRule
 from miniet.memory.predict import PlannedMember, profile_of
 from miniet.memory.predict.raft_log import LogLength
+from miniet.probe.raft_log import LogRule
 from miniet.releases import CURRENT, LogPosition, release_of
 from tests.support.binaries import find_binary
 from tests.support.engine_rig import EngineRig

@@ -31,14 +31,14 @@ from miniet.diagnosis.doctor.thresholds import (
     NOISE_SHARE,
     SUSPECT_SHARE,
 )
-from miniet.diagnosis.evidence.metrics import STARTED
-from miniet.diagnosis.evidence.traffic import ALLOCATION_FACTOR
 from miniet.memory.components import COUNTERPARTS, GoComponent
 from miniet.memory.estimate import estimated_bytes
 from miniet.memory.go_numbers import go_integer
 from miniet.memory.predict import calibration as fitted
 from miniet.memory.predict.history import History
 from miniet.memory.predict.live_heap import live_heap
+from miniet.probe.metrics import STARTED
+from miniet.probe.traffic import ALLOCATION_FACTOR
 
 _TOKEN_BYTES = 170
 """Heap for a simple token, its user name, and their entries in two maps."""

@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 from miniet.common.units import KIB
 from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.thresholds import LARGE_RESPONSE_BYTES, QUEUED_RESPONSES
-from miniet.diagnosis.evidence.model import HeapProfile, HeapStack
-from miniet.diagnosis.evidence.profiles.components import Owner, owner_of
 from miniet.memory.components import GoComponent
+from miniet.probe.heap_owners import Owner, owner_of
+from miniet.probe.heap_profile import HeapProfile, HeapStack
 
 _PARTS = {
     Owner.RAFT_LOG: Part.RAFT_LOG,

@@ -52,7 +52,6 @@ from miniet.diagnosis.doctor.withheld import (
     unknown_values,
     unknown_writes,
 )
-from miniet.diagnosis.evidence.traffic import ALLOCATION_FACTOR
 from miniet.memory.capture import Capture, Source
 from miniet.memory.go_numbers import go_integer
 from miniet.memory.predict import MemoryLimit, limit_of, under_release
@@ -70,6 +69,7 @@ from miniet.memory.predict.raft_log import (
     LogLength,
     Replication,
 )
+from miniet.probe.traffic import ALLOCATION_FACTOR
 from miniet.releases import MAX_WALS
 
 _FREED_BY = {

@@ -10,11 +10,7 @@ from miniet.diagnosis.doctor.thresholds import (
     NOISE_BYTES,
     RECENT_S,
 )
-from miniet.diagnosis.evidence.endpoint.etcd_counts import ASSUMED_KEY_BYTES
-from miniet.diagnosis.evidence.etcd_flags import parse_flag
-from miniet.diagnosis.evidence.metrics import STARTED, MetricSample
-from miniet.diagnosis.evidence.model import Cgroup, Evidence
-from miniet.diagnosis.evidence.traffic import Traffic
+from miniet.diagnosis.evidence.model import Cgroup, Evidence, LogEvent
 from miniet.memory.capture import Source
 from miniet.memory.counts import Counts
 from miniet.memory.go_numbers import go_integer
@@ -26,6 +22,12 @@ from miniet.memory.predict.calibration import (
 from miniet.memory.predict.go_model import parse_go_limit, parse_gogc
 from miniet.memory.predict.limit import CACHE_BYTES
 from miniet.memory.predict.raft_log import CATCH_UP
+from miniet.probe.counts import ASSUMED_KEY_BYTES
+from miniet.probe.flags import parse_flag
+from miniet.probe.metrics import STARTED, MetricSample
+from miniet.probe.traffic import (
+    Traffic,
+)
 from miniet.releases import release_of
 
 DEFAULT_HEAP_FACTOR = 2.0
@@ -44,6 +46,9 @@ _COLLECTED = "go_memstats_last_gc_time_seconds"
 _OWN_PROCESSES_MAX = 4
 """A cgroup with more processes counts as shared. Besides etcd, a container may have an
 init process, a wrapper script and a probe."""
+_STARTUP_S = 60
+"""Maximum seconds from process start to etcd's startup log line, even if another
+program embeds etcd."""
 
 
 class MemberFacts(Traffic):
@@ -61,8 +66,41 @@ class MemberFacts(Traffic):
             self._typical_counts(),
             self.profile.release,
             is_miniet=capture.product.startswith("miniet"),
-            log=evidence.log,
         )
+
+    @property
+    def startup_index(self) -> int | None:
+        """The commit index logged at startup; None if unknown or implausible."""
+        return self._startup.value if self._startup else None
+
+    @property
+    def new_revision_count(self) -> int | None:
+        """Number of revisions since startup; None if the initial one is unknown."""
+        first = self._startup.revision if self._startup else None
+        has_applied_all = self.applied_count == self.counts.raft_last_index
+        if first is None and self.knows_applied_count and has_applied_all:
+            first = 1  # the revision of an empty store
+        last = self.counts.current_revision
+        return last - first if first and first <= last else None
+
+    @cached_property
+    def _startup(self) -> LogEvent | None:
+        started_s, last = self.sample.get(STARTED), self.counts.raft_last_index
+        if started_s is None or not self.has_all_entries:
+            return None
+        running_s = self.sample.get("go_memstats_last_gc_time_seconds") or started_s
+        for event in reversed(self.evidence.log.events if self.evidence.log else ()):
+            if event.kind == "stop" and (event.time_s or inf) < running_s:
+                # This stop ended the previous process, so no older log line can
+                # describe the current process's startup.
+                return None
+            is_near = 0 <= (event.time_s or 0) - started_s < _STARTUP_S
+            index = event.value if event.kind == "start" and is_near else None
+            # Skip a startup whose commit index is not below the scraped one: that
+            # startup happened after the scrape.
+            if index is not None and index < last:
+                return event if self._may_have_applied(last - index) else None
+        return None
 
     def setting(self, name: str) -> str:
         """Return a flag or runtime variable; empty if it is unset or unknown."""

@@ -24,9 +24,9 @@ from miniet.diagnosis.doctor.parts import Entry, Method, Part, Suspect
 from miniet.diagnosis.doctor.peak import Spike
 from miniet.diagnosis.evidence import series
 from miniet.diagnosis.evidence.derived import with_capture
-from miniet.diagnosis.evidence.metrics import STARTED, MetricSample
 from miniet.diagnosis.evidence.model import Evidence, History, Kind, LogDigest
 from miniet.diagnosis.evidence.series import RESIDENT, time_of
+from miniet.probe.metrics import STARTED, MetricSample
 
 OPEN_ENDED = (Part.RAFT_LOG, Part.WATCH_BACKLOG, Part.UNEXPLAINED, *OPERATIONS)
 """Parts whose size no metric shows."""

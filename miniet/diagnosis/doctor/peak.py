@@ -12,8 +12,8 @@ from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.doctor.operations import OPERATIONS
 from miniet.diagnosis.doctor.parts import Part, Suspect
 from miniet.diagnosis.doctor.thresholds import SPIKE_BYTES_MIN, SUSPECT_SHARE
-from miniet.diagnosis.evidence.traffic import ALLOCATION_FACTOR
 from miniet.memory.predict import calibration as fitted
+from miniet.probe.traffic import ALLOCATION_FACTOR
 
 _SLACK = 1.2
 """The factor by which fragmentation lets a busy heap exceed Go's heap goal."""

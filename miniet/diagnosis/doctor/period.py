@@ -26,9 +26,9 @@ from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.thresholds import HEALTHY_LOG_BYTES, RISE_BYTES_MIN
 from miniet.diagnosis.doctor.timeline import Event, EventKind, Forecast, Point, Timeline
 from miniet.diagnosis.evidence import series
-from miniet.diagnosis.evidence.endpoint.health import parse_alarms
-from miniet.diagnosis.evidence.metrics import MetricSample
 from miniet.diagnosis.evidence.model import History
+from miniet.probe.health import parse_alarms
+from miniet.probe.metrics import MetricSample
 
 POINTS = 400
 _RUNS_MAX = 20

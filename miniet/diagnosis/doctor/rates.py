@@ -5,11 +5,11 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
 from miniet.diagnosis.doctor.thresholds import QUOTA_SHARE
-from miniet.diagnosis.evidence.metrics import MetricSample
 from miniet.diagnosis.evidence.series import ALARM, DATABASE, has_restarted, time_of
-from miniet.diagnosis.evidence.traffic import PUT_TOTAL
 from miniet.memory.predict.planned_member import pair_bytes
 from miniet.memory.predict.raft_log import RESTART_S, WriteRate
+from miniet.probe.metrics import MetricSample
+from miniet.probe.traffic import PUT_TOTAL
 
 BURST_FACTOR = 2
 """The write rate to expect, as a multiple of the mean rate since startup. That mean is

@@ -27,10 +27,11 @@ from miniet.diagnosis.doctor.retention import (
     revision_count,
 )
 from miniet.diagnosis.doctor.setting_forms import Settings, setting_steps
-from miniet.diagnosis.evidence import etcd_flags
+from miniet.diagnosis.evidence.configuration import settings_of
 from miniet.diagnosis.evidence.series import ALARM
 from miniet.memory.capture import Source
 from miniet.memory.health import Member
+from miniet.probe.flags import lacks_compaction_mode
 
 ALL_SERVE = "`etcdctl get any-key` succeeds on every member"
 """The condition to wait for between steps. This read needs a quorum, and works under
@@ -144,8 +145,8 @@ def _why_flags(case: Case, seconds: float) -> str:
     if chosen_s or revision_count(case) or case.facts.compacts_regularly:
         return ""
     why = f"From now on, let etcd discard revisions older than {duration(seconds)}."
-    written = etcd_flags.Settings.of_configuration(case.evidence.configuration)
-    if etcd_flags.lacks_compaction_mode(written, case.release):
+    written = settings_of(case.evidence.configuration)
+    if lacks_compaction_mode(written, case.release):
         return (
             f"etcd {case.release.line} ignores the retention in its config file, "
             f"because the file has no auto-compaction-mode. {why}"

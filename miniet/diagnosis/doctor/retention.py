@@ -15,10 +15,10 @@ from miniet.diagnosis.doctor.thresholds import (
     ROOMY_SHARE,
     WASTE_BYTES_MIN,
 )
-from miniet.diagnosis.evidence.etcd_flags import parse_flag
 from miniet.memory.go_numbers import go_integer
 from miniet.memory.predict.calibration import BATCH_OPERATIONS
 from miniet.memory.predict.planned_member import pair_bytes
+from miniet.probe.flags import parse_flag
 from miniet.releases import QUOTA_BYTES
 from miniet.server.settings.durations import NS_PER_S
 

@@ -12,7 +12,8 @@ from dataclasses import replace
 
 from miniet.common.commands import flag_variable, join, quote
 from miniet.diagnosis.doctor.finding import How, Step, by_hand
-from miniet.diagnosis.evidence.model import Configuration, Context, Distribution, Form
+from miniet.diagnosis.evidence.model import Configuration, Context, Distribution
+from miniet.probe.flags import Form
 from miniet.server.settings.flag import KEYS_IN_FILE
 
 Settings = Mapping[str, int | str]

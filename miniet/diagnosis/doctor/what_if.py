@@ -28,8 +28,6 @@ from miniet.diagnosis.doctor.retention import (
     retained_batch_bytes,
     retention_s,
 )
-from miniet.diagnosis.evidence.model import Form
-from miniet.diagnosis.evidence.traffic import DELETE_TOTAL, PUT_TOTAL
 from miniet.memory.counts import Counts
 from miniet.memory.go_numbers import go_integer
 from miniet.memory.predict import (
@@ -51,6 +49,8 @@ from miniet.memory.predict.raft_log import (
     LogLength,
     WriteRate,
 )
+from miniet.probe.flags import Form
+from miniet.probe.traffic import DELETE_TOTAL, PUT_TOTAL
 from miniet.releases import CATCHUP_ENTRIES, MAX_REQUEST_BYTES, QUOTA_BYTES, release_of
 
 _WEEK_S = 7 * 24 * HOUR_S

@@ -6,7 +6,7 @@
 Each source becomes a partial `Evidence` (see `model`). `members` decides which parts
 belong together, `merge` combines them, and `derived` fills in the `Capture`.
 
-    endpoint  a running server
+    endpoint  a running server, read with `miniet.probe`
     node      its process and cgroup
     disk      files, folders, archives and data directories
     formats   saved scrapes, manifests and status tables
@@ -14,19 +14,15 @@ belong together, `merge` combines them, and `derived` fills in the `Capture`.
     profiles  Go heap profiles
     history   metrics over time: Prometheus and recordings
 
-A real etcd does not report the sizes of its data structures. `etcd_counts` derives the
-counts, exactly where it can; `Capture.estimated` names the estimated counts, and
-`Capture.unseen` the unavailable ones.
-
 Collection is read-only. Evidence holds key names and client addresses, but no values or
 credentials. Only databases and WALs need Unix-only modules, which are imported on use.
 """
 
-from miniet.diagnosis.evidence.endpoint.capture import read_capture, set_tracing
 from miniet.diagnosis.evidence.errors import EvidenceError
 from miniet.diagnosis.evidence.history.prometheus import Prometheus
 from miniet.diagnosis.evidence.model import Evidence
 from miniet.diagnosis.evidence.sources import collect, collect_members
+from miniet.probe.capture import read_capture, set_tracing
 
 __all__ = [
     "Evidence",

@@ -9,20 +9,21 @@ from dataclasses import replace
 from itertools import takewhile
 from typing import Any
 
-from miniet.diagnosis.evidence.endpoint.etcd_counts import SeenCounts, count
-from miniet.diagnosis.evidence.endpoint.etcd_server import EtcdView
-from miniet.diagnosis.evidence.endpoint.go_heap import go_memory
-from miniet.diagnosis.evidence.endpoint.health import parse_alarms
+from miniet.diagnosis.evidence.configuration import settings_of
 from miniet.diagnosis.evidence.errors import EvidenceError
-from miniet.diagnosis.evidence.etcd_flags import TUNING, Settings
 from miniet.diagnosis.evidence.logfiles.events import ALARM_EVENTS
-from miniet.diagnosis.evidence.metrics import Metrics, split_series
-from miniet.diagnosis.evidence.model import Evidence, Form, MemberStatus
+from miniet.diagnosis.evidence.model import Evidence, MemberStatus
 from miniet.diagnosis.evidence.series import ALARM, ALARMS, member_id_of
 from miniet.memory.capture import Capture, Source
 from miniet.memory.health import Alarm, Health
 from miniet.memory.process import ProcessMemory
 from miniet.pb import rpc_pb2
+from miniet.probe.counts import SeenCounts, count
+from miniet.probe.etcd_server import EtcdView
+from miniet.probe.flags import TUNING, Form
+from miniet.probe.go_heap import go_memory
+from miniet.probe.health import parse_alarms
+from miniet.probe.metrics import Metrics, split_series
 from miniet.releases import DEFAULT_RELEASE, Release, release_of
 
 _MODULE_PATHS = {
@@ -142,7 +143,7 @@ def _derive(evidence: Evidence, release: Release) -> Capture:
         status=_status(metrics, evidence.status or MemberStatus()),
         release=release,
         metrics=metrics,
-        settings=Settings.of_configuration(evidence.configuration),
+        settings=settings_of(evidence.configuration),
     )
     go = go_memory(metrics, evidence.heap)
     if go and not go.version and evidence.log:

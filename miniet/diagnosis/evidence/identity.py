@@ -6,8 +6,8 @@ A part is the evidence from one source. A group is a list of parts of one member
 import re
 from itertools import takewhile
 
-from miniet.diagnosis.evidence.metrics import START_JITTER_S, STARTED
 from miniet.diagnosis.evidence.model import Evidence, Identity, Kind
+from miniet.probe.metrics import START_JITTER_S, STARTED
 
 Group = list[Evidence]
 _LOCAL_KINDS = (Kind.LOG, Kind.SETTINGS, Kind.PROCESS, Kind.DATA)

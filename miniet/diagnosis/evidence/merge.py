@@ -8,17 +8,13 @@ from miniet.common.commands import flag_variable
 from miniet.common.units import MIB, size
 from miniet.diagnosis.evidence.deployment import of_process
 from miniet.diagnosis.evidence.derived import with_capture
-from miniet.diagnosis.evidence.etcd_flags import GO_VARIABLES, TUNING, is_same_value
 from miniet.diagnosis.evidence.key_sizes import NOT_SCANNED, PARTLY_SCANNED
 from miniet.diagnosis.evidence.logfiles.events import joined
-from miniet.diagnosis.evidence.metrics import STARTED, MetricSample
 from miniet.diagnosis.evidence.model import (
     Configuration,
     Context,
     Evidence,
-    Form,
     Gap,
-    HeapProfile,
     History,
     KeyFacts,
     Kind,
@@ -28,6 +24,9 @@ from miniet.diagnosis.evidence.model import (
 from miniet.diagnosis.evidence.profiles.programs import EMBEDDERS
 from miniet.diagnosis.evidence.series import RESIDENT, gaps_between, join, time_of
 from miniet.memory.prefix_table import KUBERNETES
+from miniet.probe.flags import GO_VARIABLES, TUNING, Form, is_same_value
+from miniet.probe.heap_profile import HeapProfile
+from miniet.probe.metrics import STARTED, MetricSample
 
 _TRUST = (
     Kind.ENDPOINT, Kind.PROCESS, Kind.CAPTURE, Kind.METRICS, Kind.STATUS, Kind.HEAP,

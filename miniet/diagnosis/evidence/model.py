@@ -10,12 +10,14 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Any, Self
 
-from miniet.diagnosis.evidence.metrics import MetricSample
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
 from miniet.memory.health import Alarm, RevisionSample
 from miniet.memory.prefix_table import PrefixTable
 from miniet.memory.records import Format
+from miniet.probe.flags import Form
+from miniet.probe.heap_profile import HeapProfile
+from miniet.probe.metrics import MetricSample
 
 FORMAT = Format("miniet evidence", 1, "Evidence.save")
 
@@ -78,49 +80,6 @@ class Identity:
                     member_id=member.member_id, name=member.name, client_urls=urls
                 )
         return cls(member_id=capture.health.member_id)
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HeapStack:
-    """The allocations of one call stack, scaled up from Go's sample."""
-
-    frames: tuple[str, ...]
-    """Function names, the allocating function first."""
-    in_use_bytes: int = 0
-    in_use_count: int = 0
-    allocated_bytes: int = 0
-    """Bytes allocated since startup, including those that were freed."""
-    allocated_count: int = 0
-    largest_bytes: int = 0
-    """Size of the largest sampled object since startup; 0 if unknown."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HeapProfile:
-    """A Go heap profile. It describes the last completed garbage collection."""
-
-    origin: str = ""
-    time_s: float | None = None
-    stacks: tuple[HeapStack, ...] = ()
-    memstats: Mapping[str, int] = field(default_factory=dict)
-    """`runtime.MemStats` and `MaxRSS`; only the `debug=1` form has them."""
-    has_in_use: bool = True
-    has_allocated: bool = True
-    has_callers: bool = True
-    """Whether the call stacks are complete. False for the output of `pprof top`, from
-    which only some callers can be inferred. In that case, the functions that pprof
-    omitted are summed in one stack without frames."""
-
-    @property
-    def shows_live_heap(self) -> bool:
-        """Whether the in-use sizes are known and show only live objects.
-
-        Until Go's second garbage collection, a profile also counts garbage as in use.
-        """
-        allocated = sum(stack.allocated_bytes for stack in self.stacks)
-        in_use = sum(stack.in_use_bytes for stack in self.stacks)
-        is_early = 0 < allocated == in_use or self.memstats.get("NumGC") in (0, 1)
-        return self.has_in_use and not is_early
 
 
 @dataclass(slots=True, kw_only=True)
@@ -194,16 +153,6 @@ class LogDigest:
     """The latest events of each kind, oldest first."""
     event_counts: Mapping[str, int] = field(default_factory=dict)
     go_version: str = ""
-
-
-class Form(StrEnum):
-    """How a setting is configured."""
-
-    FLAG = "flag"
-    VARIABLE = "variable"
-    CONFIG_FILE = "config file"
-    REPORTED = "reported"
-    """The server logged the value, but not how it was set."""
 
 
 @dataclass(frozen=True, slots=True)

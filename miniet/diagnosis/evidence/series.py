@@ -8,8 +8,8 @@ from dataclasses import replace
 from itertools import pairwise
 from statistics import median_low
 
-from miniet.diagnosis.evidence.metrics import STARTED, MetricSample, series_name
 from miniet.diagnosis.evidence.model import Evidence, Gap, History, Identity, Kind
+from miniet.probe.metrics import STARTED, MetricSample, series_name
 
 RESIDENT = "process_resident_memory_bytes"
 DATABASE = {

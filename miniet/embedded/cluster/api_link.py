@@ -131,7 +131,7 @@ class _Api:
             file.writelines(part.blob for part in self._client.snapshot())
 
     def capture(self, label: str) -> "Capture":
-        from miniet.diagnosis.evidence import read_capture
+        from miniet.probe.capture import read_capture
 
         credentials, pid = self._client.credentials, self._process.pid
         return read_capture(self._url, credentials=credentials, pid=pid, label=label)

@@ -324,7 +324,7 @@ class Member(Controls):
             with suppress(NotRunningError):
                 return super().capture(label)
         # Imported here because it loads grpcio.
-        from miniet.diagnosis.evidence import read_capture
+        from miniet.probe.capture import read_capture
 
         credentials = self.client().credentials
         return read_capture(

@@ -4,12 +4,12 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from miniet.diagnosis.evidence.metrics import Metrics
-from miniet.diagnosis.evidence.profiles.components import KEY_BYTES_MAX, Owner, owner_of
-from miniet.diagnosis.evidence.profiles.parser import parse_text, sampling_rate
 from miniet.errors import MinietError
 from miniet.memory.predict.go_sizes import Go, size_class
 from miniet.memory.structures import go_heap_sizes
+from miniet.probe.heap_owners import KEY_BYTES_MAX, Owner, owner_of
+from miniet.probe.heap_profile import parse_text, sampling_rate
+from miniet.probe.metrics import Metrics
 from miniet.tools.comparison.etcd_calls import EtcdCalls
 
 SAMPLING_RATE = 16_384

@@ -16,8 +16,8 @@ from miniet.client.endpoint import has_scheme
 from miniet.common.compiled import INTERPRETED_VARIABLE
 from miniet.common.keys import prefix_range
 from miniet.common.units import counted, size
-from miniet.diagnosis.evidence.endpoint.health import read_backend
 from miniet.embedded.cluster.cluster import Cluster
+from miniet.probe.health import read_backend
 from miniet.releases import Release, release_of
 from miniet.tools.lab.errors import LabError
 

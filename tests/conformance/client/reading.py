@@ -23,12 +23,12 @@ from pathlib import Path
 import click
 
 from miniet.client import EtcdClient, watcher_of
-from miniet.diagnosis.evidence import read_capture
-from miniet.diagnosis.evidence.endpoint.etcd_counts import count
-from miniet.diagnosis.evidence.endpoint.etcd_server import EtcdServer
-from miniet.diagnosis.evidence.endpoint.go_heap import read_heap
 from miniet.memory.counts import Counts
 from miniet.memory.predict import GoModel, profile_of
+from miniet.probe.capture import read_capture
+from miniet.probe.counts import count
+from miniet.probe.etcd_server import EtcdServer
+from miniet.probe.go_heap import read_heap
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 

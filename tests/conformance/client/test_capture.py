@@ -9,11 +9,12 @@ import pytest
 from miniet.client import ClientError, EtcdClient
 from miniet.diagnosis.doctor.ledger import ledger_of
 from miniet.diagnosis.doctor.parts import Part
-from miniet.diagnosis.evidence import Evidence, read_capture, set_tracing
-from miniet.diagnosis.evidence.node import etcd_process
+from miniet.diagnosis.evidence import Evidence
 from miniet.memory.capture import Capture
 from miniet.memory.components import GoComponent
 from miniet.pb import rpc_pb2
+from miniet.probe import etcd_process
+from miniet.probe.capture import read_capture, set_tracing
 from tests.conformance.api.conftest import NEEDS_ETCD
 from tests.conformance.api.targets import etcd_binary
 from tests.support.real_etcd import RealEtcd

@@ -14,8 +14,8 @@ import miniet
 from miniet.cli.group import main
 from miniet.client import ClientError, Credentials, EtcdClient
 from miniet.diagnosis.evidence import Evidence, EvidenceError, collect, collect_members
-from miniet.diagnosis.evidence.endpoint.pages import Pages
 from miniet.embedded.cluster.ports import free_ports
+from miniet.probe.pages import Pages
 from tests.support.binaries import find_binary
 from tests.support.proc import needs_proc
 from tests.support.real_etcd import ETCD, RealEtcd

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from miniet.client import ClientError, EtcdClient
-from miniet.diagnosis.evidence import read_capture
 from miniet.memory.health import Health
 from miniet.pb import rpc_pb2
+from miniet.probe.capture import read_capture
 from tests.conformance.api.conftest import REAL
 from tests.conformance.api.targets import FAST_ELECTION, MINIET_ON_DISK, running
 

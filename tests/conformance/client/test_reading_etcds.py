@@ -10,13 +10,13 @@ import pytest
 import yaml
 
 from miniet.client import EtcdClient
-from miniet.diagnosis.evidence import read_capture
-from miniet.diagnosis.evidence.endpoint.etcd_counts import SeenCounts, count
-from miniet.diagnosis.evidence.endpoint.etcd_server import EtcdServer
-from miniet.diagnosis.evidence.endpoint.go_heap import read_heap
-from miniet.diagnosis.evidence.metrics import Metrics
 from miniet.embedded.cluster.ports import free_ports
 from miniet.memory.counts import Counts
+from miniet.probe.capture import read_capture
+from miniet.probe.counts import SeenCounts, count
+from miniet.probe.etcd_server import EtcdServer
+from miniet.probe.go_heap import read_heap
+from miniet.probe.metrics import Metrics
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 from tests.support.served import wait_until

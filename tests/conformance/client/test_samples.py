@@ -4,8 +4,8 @@ import pytest
 
 from miniet.client import EtcdClient
 from miniet.diagnosis.evidence import collect
-from miniet.diagnosis.evidence.endpoint import etcd_counts
-from miniet.diagnosis.evidence.endpoint.samples import lease_keys
+from miniet.probe import counts as etcd_counts
+from miniet.probe.counts import lease_keys
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 

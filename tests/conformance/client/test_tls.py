@@ -8,7 +8,7 @@ from click.testing import CliRunner
 import miniet
 from miniet.cli.group import main
 from miniet.client import NO_CREDENTIALS, ClientError, Credentials, EtcdClient
-from miniet.diagnosis.evidence import read_capture
+from miniet.probe.capture import read_capture
 from tests.support.tls_files import Files
 
 

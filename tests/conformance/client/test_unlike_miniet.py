@@ -8,8 +8,8 @@ import pytest
 
 import miniet
 from miniet.client import EtcdClient
-from miniet.diagnosis.evidence.metrics import Metrics
 from miniet.memory.process import read_process
+from miniet.probe.metrics import Metrics
 from miniet.releases import CURRENT
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from miniet.client import ClientError
-from miniet.diagnosis.evidence import read_capture, set_tracing
+from miniet.probe.capture import read_capture, set_tracing
 from tests.support.served import Served
 
 pytestmark = pytest.mark.compiled

@@ -11,9 +11,9 @@ import miniet
 from miniet.cli.group import main
 from miniet.client import EtcdClient
 from miniet.diagnosis.evidence import collect
-from miniet.diagnosis.evidence.traffic import ALLOCATION_FACTOR
 from miniet.diagnosis.view.form import submit
 from miniet.diagnosis.view.history import MemberHistory
+from miniet.probe.traffic import ALLOCATION_FACTOR
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 

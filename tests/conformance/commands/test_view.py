@@ -8,9 +8,9 @@ import pytest
 import miniet
 from miniet.client import ClientError, EtcdClient
 from miniet.diagnosis.evidence import collect_members
-from miniet.diagnosis.evidence.endpoint.pages import Pages
 from miniet.diagnosis.view.form import submit
 from miniet.diagnosis.view.monitor import Monitor
+from miniet.probe.pages import Pages
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 

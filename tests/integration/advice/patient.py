@@ -11,8 +11,9 @@ from typing import Any, Self
 
 import miniet
 from miniet.client import ClientError, EtcdClient
-from miniet.diagnosis.evidence import collect, read_capture
+from miniet.diagnosis.evidence import collect
 from miniet.memory.capture import Capture
+from miniet.probe.capture import read_capture
 from tests.support.binaries import find_binary
 from tests.support.nursery import ForkedServed
 from tests.support.real_etcd import RealEtcd

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from tempfile import TemporaryDirectory
 
 from miniet.client import ClientError, EtcdClient, watcher_of
-from miniet.diagnosis.evidence import set_tracing
 from miniet.memory.capture import Capture
 from miniet.pb import rpc_pb2
+from miniet.probe.capture import set_tracing
 from tests.integration.advice.cluster import Cluster
 from tests.integration.advice.dead_patient import DeadPatient
 from tests.integration.advice.patient import MINIET, SERVERS, Patient, wait_answering

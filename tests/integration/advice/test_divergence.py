@@ -11,7 +11,7 @@ from click.testing import CliRunner
 
 from miniet.cli.group import main
 from miniet.client import EtcdClient
-from miniet.diagnosis.evidence.endpoint.health import read_health
+from miniet.probe.health import read_health
 from tests.integration.advice.cluster import Cluster
 from tests.integration.advice.patient import wait_answering
 from tests.support.binaries import find_binary

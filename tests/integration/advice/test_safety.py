@@ -11,7 +11,8 @@ from miniet.cli.group import main
 from miniet.client import ClientError, EtcdClient
 from miniet.common.units import MIB
 from miniet.diagnosis.doctor.setting_forms import setting_steps
-from miniet.diagnosis.evidence.model import Configuration, Form, Setting
+from miniet.diagnosis.evidence.model import Configuration, Setting
+from miniet.probe.flags import Form
 from tests.integration.advice.cluster import Cluster
 from tests.integration.advice.patient import Patient
 from tests.support.binaries import find_binary

@@ -12,9 +12,9 @@ import pytest
 
 import miniet
 from miniet.client import EtcdClient
-from miniet.diagnosis.evidence.metrics import Metrics
 from miniet.embedded.cluster.member import Member
 from miniet.embedded.cluster.status import is_serving
+from miniet.probe.metrics import Metrics
 from tests.support.served import wait_until
 
 CATCH_UP = 100

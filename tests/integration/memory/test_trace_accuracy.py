@@ -23,9 +23,9 @@ from miniet.client import EtcdClient
 from miniet.client.watch import watcher_of
 from miniet.common import steps
 from miniet.common.units import KIB, MIB, signed_size
-from miniet.diagnosis.evidence import read_capture, set_tracing
 from miniet.memory.components import Component
 from miniet.pb import rpc_pb2
+from miniet.probe.capture import read_capture, set_tracing
 from tests.integration.memory.key_loads import page_notes_of
 from tests.support.nursery import ForkedServed
 from tests.support.served import wait_until

@@ -16,8 +16,8 @@ from miniet.cli.group import main
 from miniet.common.units import MIB, utc
 from miniet.diagnosis.doctor import period
 from miniet.diagnosis.evidence import EvidenceError, collect
-from miniet.diagnosis.evidence.metrics import MetricSample
 from miniet.diagnosis.evidence.series import RESIDENT
+from miniet.probe.metrics import MetricSample
 from tests.support import prometheus as real
 from tests.support.member_series import DAY, HOUR, START_S, Load, list_burst, simulate
 from tests.support.tls_files import Files

@@ -16,8 +16,8 @@ from miniet.diagnosis.evidence import EvidenceError, collect, series
 from miniet.diagnosis.evidence.history.query_range import CONTAINER_METRICS
 from miniet.diagnosis.evidence.history.recorder import MemberProbe, Recorder
 from miniet.diagnosis.evidence.history.recording import BYTES_MIN, RecordingFile
-from miniet.diagnosis.evidence.metrics import MetricSample
 from miniet.embedded.cluster.ports import free_ports
+from miniet.probe.metrics import MetricSample
 from tests.support.member_series import DAY, HOUR, START_S, list_burst, simulate
 from tests.support.real_etcd import RealEtcd
 from tests.support.served import wait_until

@@ -11,9 +11,9 @@ from miniet.diagnosis.doctor import period, trends
 from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.evidence import series
 from miniet.diagnosis.evidence.merge import merge
-from miniet.diagnosis.evidence.metrics import STARTED
 from miniet.diagnosis.evidence.model import History, LogDigest, LogEvent, RequestGroup
 from miniet.diagnosis.report.doctor_page import verdict
+from miniet.probe.metrics import STARTED
 from tests.support.member_series import (
     HOUR,
     START_S,

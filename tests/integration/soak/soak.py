@@ -10,9 +10,9 @@ from random import Random
 
 from miniet.client import ClientError, EtcdClient
 from miniet.clock import SystemClock
-from miniet.diagnosis.evidence.endpoint.capture import read_capture
 from miniet.memory.counts import Counts
 from miniet.memory.timeline import Point, Timeline
+from miniet.probe.capture import read_capture
 from tests.integration.soak.checks import Finding, judge
 from tests.integration.soak.followers import Follower, Observer
 from tests.integration.soak.ledger import Ledger, now_s

@@ -27,10 +27,11 @@ from miniet.client import EtcdClient
 from miniet.common.units import MIB
 from miniet.diagnosis.evidence import Evidence, collect
 from miniet.diagnosis.evidence.disk import stored
-from miniet.diagnosis.evidence.etcd_flags import Settings
 from miniet.diagnosis.evidence.series import ALARMS
 from miniet.memory.predict.raft_log import LogLength, Replication, advise_flags
 from miniet.pb import rpc_pb2
+from miniet.probe import counts
+from miniet.probe.flags import Settings
 from miniet.releases import CURRENT, release_of
 from tests.support.ablation.background import draw_kinds, send_background
 from tests.support.ablation.unstored import LOADS, V2_RELEASES, send_unstored
@@ -56,14 +57,17 @@ UNSTORED_SEED = 500_000
 """From this seed on, the main load consists of large requests that store no key."""
 _WITHOUT_FLAGS = (("flags",), ("host", "flags"), (*SOURCES, "flags"))
 _READERS = {
-    "keys": ("disk.stored.read_keys", "endpoint.live.scan_keys"),
-    "leases": ("endpoint.etcd_counts._lease_ids",),
+    "keys": (
+        "diagnosis.evidence.disk.stored.read_keys",
+        "diagnosis.evidence.endpoint.live.scan_keys",
+    ),
+    "leases": ("probe.counts._lease_ids",),
 }
 """The functions that read each source.
 
 Each returns None if its source is unreadable or too large.
 """
-_FILE_READERS = ("read_keys", "read_wal", "read_lease_ids")
+_FILE_READERS = ("read_keys", "read_wal")
 _FLAGS = (
     "--heartbeat-interval=10",
     "--election-timeout=100",
@@ -396,7 +400,8 @@ def _readings(etcd, folder):
     subsets += _WITHOUT_FLAGS
     # The files do not change between these readings.
     files = {name: _once(getattr(stored, name)) for name in _FILE_READERS}
-    with patch.multiple(stored, **files):
+    leases = patch.object(counts, "read_lease_ids", _once(counts.read_lease_ids))
+    with patch.multiple(stored, **files), leases:
         readings = {" ".join(removed): _without(etcd, removed) for removed in subsets}
     scrape = folder / "metrics.txt"
     # Remove the alarm metric: a restart loses it, and releases before 3.6 lack it.
@@ -424,9 +429,7 @@ def _without(etcd, removed):
     with ExitStack() as stack:
         for source in removed:
             for name in _READERS.get(source, ()):
-                stack.enter_context(
-                    patch(f"miniet.diagnosis.evidence.{name}", return_value=None)
-                )
+                stack.enter_context(patch(f"miniet.{name}", return_value=None))
         if "flags" in removed:  # as with a config file that cannot be read
             unknown = Settings({}, is_whole=False)
             stack.enter_context(patch.object(Settings, "read", return_value=unknown))

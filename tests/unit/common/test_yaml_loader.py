@@ -2,8 +2,8 @@
 
 import pytest
 
-from miniet.diagnosis.evidence.etcd_flags import Settings
 from miniet.diagnosis.evidence.formats.manifests import load_yaml
+from miniet.probe.flags import Settings
 from miniet.server.errors import ConfigError
 from miniet.server.settings.config_file import read_file
 from miniet.server.settings.flag import UINT

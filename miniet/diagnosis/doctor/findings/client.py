@@ -16,9 +16,9 @@ from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.remedies import change_settings, lease_renewals
 from miniet.diagnosis.doctor.thresholds import FLOOR_BYTES, NAMES_SHOWN
 from miniet.diagnosis.doctor.usage import Usage, is_large, usage_of
-from miniet.diagnosis.evidence.traffic import LEASES_REVOKED
 from miniet.memory.go_numbers import go_integer
 from miniet.memory.open_calls import call_remedy
+from miniet.probe.traffic import LEASES_REVOKED
 
 _ALIKE_SHARE = 0.8
 """Each watch is assumed to have its own connection if the smallest of the connection,

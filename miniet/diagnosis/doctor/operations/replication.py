@@ -7,7 +7,7 @@ from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.doctor.operations.model import Activity, Operation
 from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.thresholds import NOISE_BYTES
-from miniet.diagnosis.evidence.traffic import ALLOCATION_FACTOR
+from miniet.probe.traffic import ALLOCATION_FACTOR
 
 _PAUSE_S = 60
 """How long raft entries may stay in memory after a logged event. A snapshot send pauses

@@ -14,9 +14,9 @@ from miniet.diagnosis.doctor.thresholds import (
     NAMES_SHOWN,
     STUCK_RANGES,
 )
-from miniet.diagnosis.evidence.metrics import STARTED
 from miniet.diagnosis.evidence.model import RequestGroup
 from miniet.memory.predict.calibration import READ_COPIES
+from miniet.probe.metrics import STARTED
 
 _PAGE_KEY_COUNTS = (500, 200, 100, 50, 20, 10)
 """Page sizes to advise, in keys, starting with the 500 that Kubernetes uses."""

@@ -11,7 +11,6 @@ from pathlib import Path
 from miniet.backend import BackendDamagedError, open_tree_file
 from miniet.common.protowire import LENGTH_DELIMITED, read_varint
 from miniet.common.schema import KEY_BUCKET, LEASE_BUCKET
-from miniet.diagnosis.evidence.endpoint.raft_log import list_snapshots
 from miniet.diagnosis.evidence.entry_sizes import (
     CHUNK_ENTRIES,
     PROBE_BYTES_MAX,
@@ -38,6 +37,7 @@ from miniet.memory import datadir
 from miniet.memory.datadir.place import find_place
 from miniet.memory.datadir.reader import read_without_database
 from miniet.memory.datadir.revisions import RevisionCounter, lease_set
+from miniet.probe.raft_log import list_snapshots
 from miniet.wal.segment import list_segments
 from miniet.wal.sizes import entry_heads, entry_sizes
 
@@ -116,17 +116,6 @@ def read_data(path: Path, options: Options) -> Evidence:
         wal=wal,
         keys=keys,
     )
-
-
-def read_lease_ids(backend: Path) -> list[int] | None:
-    """List the leases in a running server's backend; None if it cannot be read."""
-    try:
-        with closing(open_tree_file(backend)) as file:
-            pairs = file.pairs(LEASE_BUCKET)
-            ids = [int.from_bytes(key, "big", signed=True) for key, _ in pairs]
-            return None if file.damage_count else ids
-    except OSError, ValueError, MinietError:
-        return None
 
 
 def read_keys(backend: Path, options: Options) -> KeyFacts | None:

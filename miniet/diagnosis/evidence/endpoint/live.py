@@ -15,18 +15,12 @@ from google.protobuf.json_format import MessageToDict
 from miniet.client import ClientError, EtcdClient
 from miniet.client.endpoint import Endpoint
 from miniet.common.commands import command
-from miniet.diagnosis.evidence.endpoint.capture import own_capture
-from miniet.diagnosis.evidence.endpoint.etcd_reader import capture_etcd
-from miniet.diagnosis.evidence.endpoint.etcd_server import EtcdServer, scrape
-from miniet.diagnosis.evidence.endpoint.go_heap import go_memory, read_profile
-from miniet.diagnosis.evidence.endpoint.health import is_refused_by_learner
-from miniet.diagnosis.evidence.endpoint.pages import Pages
+from miniet.diagnosis.evidence.configuration import configuration_of
 from miniet.diagnosis.evidence.endpoint.small_scan import COST_BYTES, scan_keys
 from miniet.diagnosis.evidence.errors import ForeignError
 from miniet.diagnosis.evidence.formats.scrapes import parse_scrapes
 from miniet.diagnosis.evidence.formats.status import status_of
 from miniet.diagnosis.evidence.key_sizes import NOT_SCANNED, PARTLY_SCANNED
-from miniet.diagnosis.evidence.metrics import Metrics, MetricSample
 from miniet.diagnosis.evidence.model import (
     Context,
     Evidence,
@@ -35,9 +29,15 @@ from miniet.diagnosis.evidence.model import (
     Origin,
     ProcessFacts,
 )
-from miniet.diagnosis.evidence.node.etcd_process import POD_VARIABLE, start_of
 from miniet.diagnosis.evidence.node.host import read_facts
 from miniet.diagnosis.evidence.options import Options
+from miniet.probe.capture import capture_etcd, own_capture
+from miniet.probe.etcd_process import POD_VARIABLE, start_of
+from miniet.probe.etcd_server import EtcdServer, scrape
+from miniet.probe.go_heap import go_memory, read_profile
+from miniet.probe.health import is_refused_by_learner
+from miniet.probe.metrics import Metrics, MetricSample
+from miniet.probe.pages import Pages
 
 FILE_SCAN_BYTES_MAX = 2 << 30
 FILE_SCAN_REVISIONS_MAX = 1_000_000
@@ -118,7 +118,7 @@ def _read_member(client: EtcdClient, options: Options) -> Evidence:
         ),
         metrics=samples,
         heap=heap,
-        configuration=server.settings.configuration(url, server.variables),
+        configuration=configuration_of(server.settings, url, server.variables),
         process=_process_facts(server),
         status=status,
         context=_context(server, is_miniet=is_miniet),

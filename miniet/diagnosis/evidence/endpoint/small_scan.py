@@ -7,12 +7,12 @@ remaining byte budget.
 """
 
 from miniet.common.units import MIB
-from miniet.diagnosis.evidence.endpoint.etcd_server import EtcdServer
 from miniet.diagnosis.evidence.endpoint.key_pages import KeyCounter, pair_bytes_max
 from miniet.diagnosis.evidence.key_sizes import KeyTally
 from miniet.diagnosis.evidence.model import KeyFacts
-from miniet.diagnosis.evidence.traffic import heap_items_max
 from miniet.memory.capture import Capture
+from miniet.probe.etcd_server import EtcdServer
+from miniet.probe.traffic import heap_items_max
 
 COST_BYTES = 32 * MIB
 """Upper bound on the bytes that a scan adds to etcd's RSS."""

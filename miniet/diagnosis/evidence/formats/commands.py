@@ -8,8 +8,8 @@ from contextlib import suppress
 from io import StringIO
 
 from miniet.common.system import is_in_memory
+from miniet.diagnosis.evidence.configuration import DISTINCTIVE
 from miniet.diagnosis.evidence.errors import LimitError
-from miniet.diagnosis.evidence.etcd_flags import DISTINCTIVE, GO_VARIABLES, KEPT
 from miniet.diagnosis.evidence.formats.settings import (
     IMAGE,
     NO_MEMBER,
@@ -21,6 +21,7 @@ from miniet.diagnosis.evidence.formats.settings import (
     with_mounts,
 )
 from miniet.diagnosis.evidence.model import Evidence
+from miniet.probe.flags import GO_VARIABLES, KEPT
 
 UNIT = re.compile(r"(?<![\w.-])etcd\d?(?:-member|@[\w.-]*)?\.service\b")
 COMMAND = re.compile(r"(?:^|[\s/\\=\"'])etcd(?:\.exe)?[ \t]+(--?[a-z].*)", re.MULTILINE)

@@ -16,19 +16,13 @@ from miniet.diagnosis.evidence.formats.scrapes import parse_scrapes
 from miniet.diagnosis.evidence.formats.volumes import parse_with_volumes
 from miniet.diagnosis.evidence.history import query_range, recording
 from miniet.diagnosis.evidence.logfiles.digest import read_log
-from miniet.diagnosis.evidence.model import (
-    FORMAT,
-    Evidence,
-    HeapProfile,
-    Identity,
-    Kind,
-    Origin,
-)
+from miniet.diagnosis.evidence.model import FORMAT, Evidence, Identity, Kind, Origin
 from miniet.diagnosis.evidence.node.collector import parse_host_copy
-from miniet.diagnosis.evidence.profiles.parser import parse_text, parse_top
+from miniet.diagnosis.evidence.profiles.parser import parse_top
 from miniet.diagnosis.evidence.profiles.programs import is_of_other_program
 from miniet.diagnosis.evidence.text import clean, json_documents
 from miniet.memory import capture
+from miniet.probe.heap_profile import HeapProfile, parse_text
 
 DOCUMENT_BYTES_MAX = 32 << 20
 """Size limit for files that are parsed whole. Logs and databases are streamed, and are

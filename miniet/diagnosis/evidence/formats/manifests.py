@@ -10,8 +10,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
+from miniet.diagnosis.evidence.configuration import DISTINCTIVE
 from miniet.diagnosis.evidence.deployment import of_labels
-from miniet.diagnosis.evidence.etcd_flags import DISTINCTIVE, Settings
 from miniet.diagnosis.evidence.formats.commands import (
     COMMAND,
     FLAG_LINE,
@@ -31,6 +31,7 @@ from miniet.diagnosis.evidence.formats.settings import (
 )
 from miniet.diagnosis.evidence.model import Evidence
 from miniet.diagnosis.evidence.text import mappings
+from miniet.probe.flags import Settings
 
 YAML_BYTES_MAX = SETTINGS_BYTES_MAX
 _STARTS_ETCD = re.compile(r"(?m)(?:^|[\s/;])etcd[ \t]*(?:$|[ \t](?:--?[a-z]|\"?\$))")

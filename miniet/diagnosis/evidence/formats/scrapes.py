@@ -5,9 +5,9 @@ from collections.abc import Collection
 from dataclasses import replace
 
 from miniet.diagnosis.evidence.errors import ForeignError
-from miniet.diagnosis.evidence.metrics import MetricSample, parse_series
 from miniet.diagnosis.evidence.model import Evidence, Kind
 from miniet.diagnosis.evidence.series import identity_of, is_of_member
+from miniet.probe.metrics import MetricSample, parse_series
 
 _SERIES = re.compile(
     r"([a-z]+_[\w:]+(?:\{.*\})?)\s+([-+]?(?:[\d.]+(?:[eE][-+]?\d+)?|Inf)|NaN)"

@@ -8,13 +8,12 @@ from pathlib import PurePosixPath
 
 from miniet.common.system import is_in_memory
 from miniet.common.units import MIB
-from miniet.diagnosis.evidence.etcd_flags import (
-    GO_VARIABLES,
-    TUNING,
-    Settings,
+from miniet.diagnosis.evidence.configuration import (
+    configuration_of,
     is_valid,
 )
 from miniet.diagnosis.evidence.model import Evidence, Identity, Kind
+from miniet.probe.flags import GO_VARIABLES, TUNING, Settings
 
 _PROGRAM = re.compile(r"(?:^|[/\\])etcd(?:\.exe)?$")
 IMAGE = re.compile(r"(?:^|[/-])etcd(?:-a\w+64)?(?:$|@|:v?(3\.\d+(?:\.\d+)?)?)")
@@ -103,7 +102,7 @@ def settings_part(
             client_urls=tuple(settings.urls("advertise-client-urls")),
         ),
         configuration=replace(
-            settings.configuration(name, runtime),
+            configuration_of(settings, name, runtime),
             has_memory_volume=any(map(is_in_memory, directories)),
         ),
         notes=tuple(notes),

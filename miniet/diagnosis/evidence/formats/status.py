@@ -8,7 +8,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from miniet.diagnosis.evidence.endpoint.health import parse_alarms
 from miniet.diagnosis.evidence.model import (
     Context,
     Distribution,
@@ -19,6 +18,7 @@ from miniet.diagnosis.evidence.model import (
 )
 from miniet.diagnosis.evidence.text import mappings
 from miniet.memory.health import RevisionSample
+from miniet.probe.health import parse_alarms
 
 _SIZE = re.compile(r"([\d.]+) ?([kKMGT]?)(i?)B")
 _NO_QUOTA = "18 EB"

@@ -25,9 +25,9 @@ from miniet.diagnosis.evidence.history.query_range import (
     Target,
     samples_of,
 )
-from miniet.diagnosis.evidence.metrics import STARTED, MetricSample
 from miniet.diagnosis.evidence.model import Evidence
 from miniet.diagnosis.evidence.series import RESIDENT, time_of
+from miniet.probe.metrics import STARTED, MetricSample
 
 STEPS = 400
 TARGETS_MAX = 50

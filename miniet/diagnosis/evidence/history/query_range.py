@@ -9,9 +9,9 @@ from typing import Any
 
 from miniet.diagnosis.evidence import series
 from miniet.diagnosis.evidence.deployment import of_labels
-from miniet.diagnosis.evidence.metrics import MetricSample
 from miniet.diagnosis.evidence.model import Evidence, Gap, History
 from miniet.diagnosis.evidence.series import RESIDENT, time_of
+from miniet.probe.metrics import MetricSample
 
 Labels = Mapping[str, str]
 CONTAINER_METRICS = {

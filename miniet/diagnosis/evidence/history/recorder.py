@@ -17,30 +17,25 @@ from pathlib import Path
 from miniet.client import ClientError, Credentials, EtcdClient
 from miniet.common.units import MIB, size
 from miniet.diagnosis.evidence import series
-from miniet.diagnosis.evidence.endpoint.etcd_server import EtcdServer
-from miniet.diagnosis.evidence.endpoint.health import parse_alarms
-from miniet.diagnosis.evidence.endpoint.pages import Pages
+from miniet.diagnosis.evidence.configuration import configuration_of
 from miniet.diagnosis.evidence.errors import EvidenceError
 from miniet.diagnosis.evidence.history.recording import RecordingFile
-from miniet.diagnosis.evidence.metrics import (
+from miniet.diagnosis.evidence.model import Context, Detail, Gap, ProcessFacts
+from miniet.diagnosis.evidence.node.host import read_cgroup, read_sockets
+from miniet.diagnosis.evidence.series import RESIDENT, time_of
+from miniet.memory.records import to_json
+from miniet.probe.etcd_process import find_process
+from miniet.probe.etcd_server import EtcdServer
+from miniet.probe.health import parse_alarms
+from miniet.probe.heap_profile import HeapProfile, parse_text
+from miniet.probe.metrics import (
     STARTED,
     MetricSample,
     parse_series,
     series_name,
     split_series,
 )
-from miniet.diagnosis.evidence.model import (
-    Context,
-    Detail,
-    Gap,
-    HeapProfile,
-    ProcessFacts,
-)
-from miniet.diagnosis.evidence.node.etcd_process import find_process
-from miniet.diagnosis.evidence.node.host import read_cgroup, read_sockets
-from miniet.diagnosis.evidence.profiles.parser import parse_text
-from miniet.diagnosis.evidence.series import RESIDENT, time_of
-from miniet.memory.records import to_json
+from miniet.probe.pages import Pages
 
 JUMP_RATIO, JUMP_BYTES = 1.25, 32 * MIB
 """A heap profile is taken when RSS jumps: it must be at least `JUMP_RATIO` times a
@@ -157,7 +152,9 @@ class MemberProbe:
         settings = server.settings
         return Detail(
             time_s=time_s,
-            configuration=settings.configuration(self.endpoint.url, server.variables),
+            configuration=configuration_of(
+                settings, self.endpoint.url, server.variables
+            ),
             context=Context(embedded_in=settings.embedded_in),
             process=process,
         )

@@ -24,10 +24,10 @@ from miniet.common.private_files import open_private
 from miniet.common.system import IS_UNIX, lock_file
 from miniet.diagnosis.evidence import series
 from miniet.diagnosis.evidence.errors import EvidenceError
-from miniet.diagnosis.evidence.metrics import MetricSample
 from miniet.diagnosis.evidence.model import Detail, Evidence, Gap, History
 from miniet.diagnosis.evidence.series import RESIDENT, time_of
 from miniet.memory import records
+from miniet.probe.metrics import MetricSample
 
 FORMAT = "miniet recording"
 VERSION = 1

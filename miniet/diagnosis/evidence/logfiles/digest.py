@@ -12,8 +12,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Any
 
+from miniet.diagnosis.evidence.configuration import configuration_of
 from miniet.diagnosis.evidence.errors import EvidenceError, ForeignError
-from miniet.diagnosis.evidence.etcd_flags import Settings
 from miniet.diagnosis.evidence.logfiles.events import (
     ALARM_EVENTS,
     EVENTS_MAX,
@@ -25,13 +25,13 @@ from miniet.diagnosis.evidence.logfiles.slow_requests import Requests
 from miniet.diagnosis.evidence.logfiles.times import seconds
 from miniet.diagnosis.evidence.model import (
     Evidence,
-    Form,
     Identity,
     Kind,
     LogDigest,
     LogEvent,
 )
 from miniet.diagnosis.evidence.text import COLOUR
+from miniet.probe.flags import Form, Settings
 
 DETAILED_LINES_MAX = 500_000
 """After this many lines, most slow reads under 10 kB are counted as lines, but not
@@ -505,6 +505,6 @@ class _Stream:
             Evidence.part(Kind.LOG, self._name, digest.last_s),
             identity=replace(self._identity, client_urls=urls),
             log=digest,
-            configuration=settings.configuration(self._name),
+            configuration=configuration_of(settings, self._name),
             notes=tuple(notes),
         )

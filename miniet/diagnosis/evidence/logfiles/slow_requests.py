@@ -7,7 +7,6 @@ from dataclasses import replace
 from functools import lru_cache
 from typing import Any
 
-from miniet.diagnosis.evidence.endpoint.samples import common_prefix
 from miniet.diagnosis.evidence.key_sizes import key_text, prefix_of
 from miniet.diagnosis.evidence.model import RequestGroup
 from miniet.server.settings.durations import NS_PER_S, parse_duration_ns
@@ -281,3 +280,9 @@ def _seconds(duration: str | float) -> float:
         return parse_duration_ns(_MICROSECONDS.sub("us", duration[:40])) / NS_PER_S
     except ValueError:
         return 0.0
+
+
+def common_prefix(first: bytes, last: bytes) -> bytes:
+    """Return the common prefix of two keys, which all keys between them share."""
+    pairs = enumerate(zip(first, last, strict=False))
+    return first[: next((n for n, (a, b) in pairs if a != b), len(first))]

@@ -19,13 +19,14 @@ from importlib.resources import files
 from pathlib import PurePosixPath
 
 from miniet.client.errors import ClientError
-from miniet.diagnosis.evidence.etcd_flags import GO_VARIABLES, KEPT
+from miniet.diagnosis.evidence.configuration import configuration_of
 from miniet.diagnosis.evidence.logfiles import digest
 from miniet.diagnosis.evidence.logfiles.slow_requests import REQUEST_FIELDS
 from miniet.diagnosis.evidence.model import Context, Evidence, Identity, Kind
-from miniet.diagnosis.evidence.node.etcd_process import POD_VARIABLE, EtcdProcess
 from miniet.diagnosis.evidence.node.host import read_facts
 from miniet.memory.process import parse_process
+from miniet.probe.etcd_process import POD_VARIABLE, EtcdProcess
+from miniet.probe.flags import GO_VARIABLES, KEPT
 from miniet.server.settings.flag import KEYS_IN_FILE
 
 _FORMAT, _VERSION = "miniet host copy ", "1"
@@ -90,7 +91,7 @@ def _part(node: _CopiedNode, name: str) -> Evidence:
             client_urls=tuple(settings.urls("advertise-client-urls")),
             node=node.fact("node"),
         ),
-        configuration=settings.configuration(name, variables),
+        configuration=configuration_of(settings, name, variables),
         process=read_facts(process, settings.client_ports, float(node.fact("started"))),
         context=Context(
             embedded_in=settings.embedded_in, in_pod=POD_VARIABLE in variables

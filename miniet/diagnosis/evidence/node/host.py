@@ -5,10 +5,10 @@ from collections.abc import Collection, Iterator
 from pathlib import PurePath, PurePosixPath
 
 from miniet.diagnosis.evidence.model import Cgroup, ClientSockets, ProcessFacts
-from miniet.diagnosis.evidence.node.access import LOCAL, PROC, HostFiles, text_of
-from miniet.diagnosis.evidence.node.etcd_process import EtcdProcess
-from miniet.diagnosis.evidence.node.sockets import tcp_sockets
 from miniet.memory.process import ESTABLISHED
+from miniet.probe.etcd_process import EtcdProcess
+from miniet.probe.host_files import LOCAL, PROC, HostFiles, text_of
+from miniet.probe.sockets import tcp_sockets
 
 _CLIENTS_MAX = 20
 _UNLIMITED_BYTES = 1 << 62

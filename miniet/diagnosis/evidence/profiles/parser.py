@@ -1,99 +1,32 @@
-"""Parses Go heap profiles: binary, `?debug=1` text, and the output of `pprof top`.
+"""Parses saved Go heap profiles: the binary form, and the output of `pprof top`.
 
-Go samples one allocation per 512 KiB. So a size of 20 MiB is accurate to about 15 %,
-and a few 100 KiB may be missed entirely. The binary form and `top` are already scaled
-up from the samples; the text form is scaled up here.
+Both are already scaled up from Go's samples.
 """
 
-import math
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import islice
 from typing import Any
 
 from miniet.common.protowire import fields, read_varint
-from miniet.diagnosis.evidence.model import HeapProfile, HeapStack
+from miniet.probe.heap_profile import (
+    COLUMNS,
+    HeapProfile,
+    Row,
+    stacks_of,
+)
 
-_Row = tuple[Sequence[str], Sequence[int]]
-"""A stack's frames, and its values in the order of `_COLUMNS`."""
-_COLUMNS = ("inuse_objects", "inuse_space", "alloc_objects", "alloc_space")
 _FRAMES_MAX = 128
 _CALLEES_MAX = 10
 _FIELD_MAX = 15
 
-_HEADER = re.compile(r"^ *heap profile: .{0,100}@ heap/(\d+)", re.MULTILINE)
-_SAMPLE = re.compile(r"\s*(\d+): (\d+) \[(\d+): (\d+)\]")
-_FRAME = re.compile(r"\s*#\s+0x[0-9a-f]+\s+(\S+?)\+0x")
-_MEMSTAT = re.compile(r"^ *# (\w+) = (\d+)", re.MULTILINE)
 
 _TOP_HEADER = re.compile(r"flat\s+flat%\s+sum%\s+cum\s+cum%")
 _TOP_ROW = re.compile(r"\s*(-?[\d.]+[a-zA-Z]*)\s+\S+%\s+\S+%\s+(\S+)\s+\S+%\s+(\S+)")
 _TOP_TOTAL = re.compile(r" of ([\d.]+[kMGT]?B) total")
 _TOP_TYPE = re.compile(r"(?:Type: |sample_index ?= ?)(\w+)")
 _TOP_SIZE = re.compile(r"([\d.]+)([kMGT]?)B")
-
-
-def parse_text(
-    text: str, origin: str = "", *, by_size: bool = False
-) -> HeapProfile | None:
-    """Parse `/debug/pprof/heap?debug=1`; None if `text` has another format.
-
-    Args:
-        by_size: keep a separate stack for each object size, instead of their sum.
-            Its `largest_bytes` is exactly that size.
-    """
-    header = _HEADER.search(text)
-    if header is None:
-        return None
-    if _HEADER.search(text, header.end()):
-        raise ValueError("the file contains several heap profiles; save one per file")
-    rate = sampling_rate(text)
-    rows: list[_Row] = []
-    object_sizes: list[int] = []
-    frames: list[str] = []
-    for line in text[header.end() :].splitlines():
-        if found := _FRAME.match(line):
-            frames.append(found[1])
-        elif found := _SAMPLE.match(line):
-            count, size, all_count, all_size = map(int, found.groups())
-            frames = []
-            values = _scaled(count, size, rate) + _scaled(all_count, all_size, rate)
-            rows.append((frames, values))
-            object_sizes.append(all_size // max(all_count, 1))
-    if by_size:
-        stacks = tuple(
-            replace(stack, largest_bytes=size)
-            for row, size in zip(rows, object_sizes, strict=True)
-            for stack in _stacks([row])
-        )
-    else:
-        stacks = _stacks(rows)
-    memstats = {name: int(value) for name, value in _MEMSTAT.findall(text)}
-    return HeapProfile(
-        origin=origin,
-        time_s=memstats.get("LastGC", 0) / 1e9 or None,
-        stacks=stacks,
-        memstats=memstats,
-    )
-
-
-def sampling_rate(text: str) -> int:
-    """Return the mean bytes between two samples of a text profile; 0 if it has none."""
-    header = _HEADER.search(text)
-    return int(header[1]) // 2 if header else 0  # the header shows twice the rate
-
-
-def _scaled(count: int, size: int, rate: int) -> tuple[int, int]:
-    """Estimate the true object count and bytes from the sampled ones.
-
-    An object of n bytes is sampled with probability 1 - exp(-n/rate).
-    """
-    if not count or not size or rate <= 1:
-        return count, size
-    probability = -math.expm1(-size / count / rate)
-    return round(count / probability), round(size / probability)
 
 
 def parse_top(text: str, origin: str = "") -> HeapProfile | None:
@@ -123,16 +56,16 @@ def parse_top(text: str, origin: str = "") -> HeapProfile | None:
         before = table
     if not flat:
         raise ValueError(f"pprof output shows {column}; use -sample_index=inuse_space")
-    rows: list[_Row] = []
+    rows: list[Row] = []
     for column, sizes in flat.items():
         sizes[""] = max(totals.get(column, 0) - sum(sizes.values()), 0)
         callers = _callers(sizes, cumulative[column])
         for name, size in sizes.items():
-            values = [size * (each == column) for each in _COLUMNS]
+            values = [size * (each == column) for each in COLUMNS]
             rows.append(([name, *callers[name]] if name else [], values))
     return HeapProfile(
         origin=origin,
-        stacks=_stacks(rows),
+        stacks=stacks_of(rows),
         has_in_use="inuse_space" in flat,
         has_allocated="alloc_space" in flat,
         has_callers=False,
@@ -203,12 +136,12 @@ def parse_binary(data: bytes, origin: str = "") -> HeapProfile | None:
         profile = _message(data)
         strings = [str(text, "utf-8", "replace") for text in profile[6]]
         types = [strings[_message(each)[1][0]] for each in profile[1]]
-        if set(_COLUMNS) <= set(types):
-            columns = [types.index(name) for name in _COLUMNS]
+        if set(COLUMNS) <= set(types):
+            columns = [types.index(name) for name in COLUMNS]
             return HeapProfile(
                 origin=origin,
                 time_s=sum(profile[9]) / 1e9 or None,
-                stacks=_stacks(_binary_rows(profile, strings, columns)),
+                stacks=stacks_of(_binary_rows(profile, strings, columns)),
             )
     except ValueError, LookupError, TypeError:
         return None
@@ -219,7 +152,7 @@ def parse_binary(data: bytes, origin: str = "") -> HeapProfile | None:
 
 def _binary_rows(
     profile: dict[int, list[Any]], strings: list[str], columns: list[int]
-) -> Iterator[_Row]:
+) -> Iterator[Row]:
     # Profile.function (5): 1 id, 2 name
     names = {each[1][0]: strings[sum(each[2])] for each in map(_message, profile[5])}
     # Profile.location (4): 1 id, 4 line (1 function_id), inlined functions first
@@ -251,31 +184,3 @@ def _integers(values: Iterable[int | bytes]) -> Iterator[int]:
         while position < len(value):
             number, position = read_varint(value, position)
             yield number
-
-
-def _stacks(rows: Iterable[_Row]) -> tuple[HeapStack, ...]:
-    """Add up rows with the same frames; most bytes in use first.
-
-    Go writes a row for each stack and object size.
-    """
-    largest: dict[tuple[str, ...], int] = defaultdict(int)
-    sums: dict[tuple[str, ...], list[int]] = defaultdict(lambda: [0] * len(_COLUMNS))
-    for frames, values in rows:
-        stack = tuple(frames)
-        for column, value in enumerate(values):
-            sums[stack][column] += value
-        *_, count, size = values
-        largest[stack] = max(largest[stack], size // count if count else 0)
-    stacks = [
-        HeapStack(
-            frames=frames,
-            in_use_count=count,
-            in_use_bytes=size,
-            allocated_count=all_count,
-            largest_bytes=largest[frames],
-            allocated_bytes=all_size,
-        )
-        for frames, (count, size, all_count, all_size) in sums.items()
-        if size or all_size
-    ]
-    return tuple(sorted(stacks, key=lambda stack: -stack.in_use_bytes))

@@ -2,7 +2,7 @@
 
 import re
 
-from miniet.diagnosis.evidence.model import HeapProfile
+from miniet.probe.heap_profile import HeapProfile
 
 _OF_SERVER = re.compile(r"(?:^|/)(?:etcdserver|embed|mvcc|v3rpc|rafthttp)\.")
 _OF_OTHERS = (

@@ -9,9 +9,6 @@ from miniet.common.units import MIB
 from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.evidence import collect
 from miniet.diagnosis.evidence.model import (
-    Form,
-    HeapProfile,
-    HeapStack,
     History,
     LogDigest,
     LogEvent,
@@ -23,6 +20,8 @@ from miniet.diagnosis.evidence.model import (
 from miniet.diagnosis.report import text
 from miniet.diagnosis.report.doctor_page import doctor_page
 from miniet.memory.predict.raft_log import CATCH_UP, SNAPSHOT_COUNT
+from miniet.probe.flags import Form
+from miniet.probe.heap_profile import HeapProfile, HeapStack
 from miniet.releases import CATCHUP_ENTRIES, release_of
 
 MVCC = "etcd_debugging_mvcc_"

@@ -13,11 +13,11 @@ from miniet.diagnosis.doctor.parts import Method, Part
 from miniet.diagnosis.evidence import EvidenceError, collect
 from miniet.diagnosis.evidence.key_sizes import KeyTally
 from miniet.diagnosis.evidence.model import Cgroup, LogDigest, LogEvent, ProcessFacts
-from miniet.diagnosis.evidence.traffic import FROM_WAL
 from miniet.diagnosis.report import text
 from miniet.diagnosis.report.doctor_page import doctor_page
 from miniet.memory.prefix_table import PrefixRow, PrefixTable
 from miniet.memory.prefixes import PrefixCounts
+from miniet.probe.traffic import FROM_WAL
 from tests.unit.diagnosis.doctor.members import (
     on_host,
     page,

@@ -4,8 +4,8 @@ import pytest
 
 from miniet.common.units import MIB
 from miniet.diagnosis.doctor.rates import peak_growth
-from miniet.diagnosis.evidence.metrics import STARTED, MetricSample
 from miniet.diagnosis.evidence.series import ALARM, WORKING_SET
+from miniet.probe.metrics import STARTED, MetricSample
 
 IN_USE = "etcd_mvcc_db_total_size_in_use_in_bytes"
 NOSPACE = {f'{ALARM}{{alarm="NOSPACE"}}': 1}

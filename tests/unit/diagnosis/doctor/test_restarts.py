@@ -11,8 +11,8 @@ from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.finding import Severity
 from miniet.diagnosis.doctor.findings.container import page_cache
 from miniet.diagnosis.doctor.remedies import apply, change_settings, regular_compaction
-from miniet.diagnosis.evidence.model import HeapProfile, HeapStack
 from miniet.memory.predict.limit import Term
+from miniet.probe.heap_profile import HeapProfile, HeapStack
 from tests.unit.diagnosis.doctor.members import (
     causes,
     configured,

@@ -9,19 +9,13 @@ from miniet.common.units import MIB
 from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.doctor.findings.raft import entry_bytes
-from miniet.diagnosis.evidence.model import (
-    Configuration,
-    Evidence,
-    HeapProfile,
-    HeapStack,
-    History,
-    KeyFacts,
-)
+from miniet.diagnosis.evidence.model import Configuration, Evidence, History, KeyFacts
 from miniet.memory.capture import Source
 from miniet.memory.files import Files
 from miniet.memory.predict.limit import Situation, Term
 from miniet.memory.prefix_table import table_of
 from miniet.memory.prefixes import PrefixTally
+from miniet.probe.heap_profile import HeapProfile, HeapStack
 from tests.unit.diagnosis.doctor.members import (
     configured,
     first,

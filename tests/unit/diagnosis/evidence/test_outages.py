@@ -9,9 +9,9 @@ import pytest
 from miniet.diagnosis.evidence import collect, collect_members
 from miniet.diagnosis.evidence.derived import with_capture
 from miniet.diagnosis.evidence.formats import documents
-from miniet.diagnosis.evidence.metrics import series_name
 from miniet.diagnosis.evidence.model import MemberStatus
 from miniet.diagnosis.evidence.series import ALARM
+from miniet.probe.metrics import series_name
 from tests.unit.diagnosis.evidence import texts
 from tests.unit.diagnosis.evidence.bundles import KILL, journal, pack
 from tests.unit.diagnosis.evidence.texts import LOG, SCRAPE, line

@@ -6,9 +6,9 @@ import pytest
 
 from miniet.common.units import MIB
 from miniet.diagnosis.evidence.endpoint.small_scan import scan_keys
-from miniet.diagnosis.evidence.etcd_flags import Settings
-from miniet.diagnosis.evidence.metrics import Metrics
 from miniet.pb import rpc_pb2
+from miniet.probe.flags import Settings
+from miniet.probe.metrics import Metrics
 from tests.unit.diagnosis.doctor.members import scraped
 
 

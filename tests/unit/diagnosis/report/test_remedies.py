@@ -7,10 +7,11 @@ import pytest
 
 from miniet.diagnosis.doctor.diagnosis import diagnose
 from miniet.diagnosis.doctor.setting_forms import setting_steps
-from miniet.diagnosis.evidence.model import Configuration, Form, Setting
+from miniet.diagnosis.evidence.model import Configuration, Setting
 from miniet.memory.capture import Source
 from miniet.memory.files import Files
 from miniet.memory.health import Alarm, DataHash, Member
+from miniet.probe.flags import Form
 from tests.unit.diagnosis.report.ill_members import (
     FREE_PAGES,
     GIB,

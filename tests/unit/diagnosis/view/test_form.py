@@ -6,8 +6,9 @@ from dataclasses import replace
 import pytest
 
 from miniet.common.units import MIB
-from miniet.diagnosis.evidence.model import Configuration, Context, Form, Setting
+from miniet.diagnosis.evidence.model import Configuration, Context, Setting
 from miniet.diagnosis.view.form import submit
+from miniet.probe.flags import Form
 from tests.unit.diagnosis.doctor.members import on_host, scraped
 
 

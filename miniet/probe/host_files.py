@@ -1,4 +1,4 @@
-"""`HostFiles`: the interface through which this package reads all of a host's files.
+"""`HostFiles`: the interface through which all of a host's files are read.
 
 It is implemented for the live host and for the collector script's copy of a host's
 files, so both give the same facts.

@@ -5,8 +5,8 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from ipaddress import IPv6Address, ip_address
 
-from miniet.diagnosis.evidence.node.access import PROC, HostFiles, text_of
 from miniet.memory.process import tcp_rows
+from miniet.probe.host_files import PROC, HostFiles, text_of
 
 
 @dataclass(frozen=True, slots=True)

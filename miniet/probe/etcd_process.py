@@ -16,11 +16,10 @@ from typing import Self
 
 from miniet.client.endpoint import Endpoint
 from miniet.client.errors import ClientError
-from miniet.diagnosis.evidence.etcd_flags import Settings
-from miniet.diagnosis.evidence.model import Form
-from miniet.diagnosis.evidence.node.access import LOCAL, PROC, HostFiles
-from miniet.diagnosis.evidence.node.sockets import tcp_sockets
 from miniet.memory.process import LISTEN
+from miniet.probe.flags import Form, Settings
+from miniet.probe.host_files import LOCAL, PROC, HostFiles
+from miniet.probe.sockets import tcp_sockets
 
 POD_VARIABLE = "KUBERNETES_SERVICE_HOST"
 """An environment variable that the kubelet sets in every container."""

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from miniet.diagnosis.evidence.endpoint.raft_log import LogRule
+from miniet.probe.raft_log import LogRule
 from miniet.releases import release_of
 
 

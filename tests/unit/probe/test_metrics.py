@@ -3,7 +3,7 @@
 import pytest
 
 from miniet.client.errors import ClientError
-from miniet.diagnosis.evidence.metrics import Metrics
+from miniet.probe.metrics import Metrics
 
 PAGE = """\
 # TYPE grpc_server_started_total counter

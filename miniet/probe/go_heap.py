@@ -1,12 +1,11 @@
 """Reads a real etcd's heap from its metrics and, with --enable-pprof, its profile."""
 
-from miniet.diagnosis.evidence.endpoint.etcd_server import EtcdServer
-from miniet.diagnosis.evidence.endpoint.pages import Pages
-from miniet.diagnosis.evidence.metrics import Metrics
-from miniet.diagnosis.evidence.model import HeapProfile
-from miniet.diagnosis.evidence.profiles.components import GoProfile
-from miniet.diagnosis.evidence.profiles.parser import parse_text
 from miniet.memory.go_memory import GoMemory
+from miniet.probe.etcd_server import EtcdServer
+from miniet.probe.heap_owners import bytes_by_component
+from miniet.probe.heap_profile import HeapProfile, parse_text
+from miniet.probe.metrics import Metrics
+from miniet.probe.pages import Pages
 
 _PATH = "/debug/pprof/heap"
 
@@ -45,7 +44,7 @@ def go_memory(
         return None
     components = None
     if profile is not None and profile.shows_live_heap:
-        components = GoProfile.of(profile).bytes_by_component
+        components = bytes_by_component(profile)
     return GoMemory(
         version=metrics.label("go_info", "version").removeprefix("go"),
         heap_alloc_bytes=size("HeapAlloc", "heap_alloc"),

@@ -2,8 +2,9 @@
 
 import pytest
 
-from miniet.diagnosis.evidence.profiles.components import GoProfile, HeapStack, owner_of
 from miniet.memory.components import GoComponent
+from miniet.probe.heap_owners import HeapStack, bytes_by_component, owner_of
+from miniet.probe.heap_profile import parse_text
 
 ETCD = "go.etcd.io/etcd/"
 SERVER = "go.etcd.io/etcd/server/v3/"
@@ -136,23 +137,22 @@ def test_allocation_is_attributed_to_the_first_frame_matching_a_rule(
 def test_sampled_sizes_are_scaled_up_per_stack() -> None:
     # A block as large as the rate is seen with chance 1 - 1/e, one of a 32nd of it
     # with one of 3 %: that one stands for 32 others.
-    sizes = GoProfile.parse(PROFILE).bytes_by_component
+    sizes = bytes_by_component(parse_text(PROFILE))
     assert sizes["raft"] == pytest.approx(1048576 / 0.632, rel=0.001)
     assert sizes["lease"] == pytest.approx(16384 / 0.03077, rel=0.001)
 
 
 def test_heap_profile_reports_a_size_for_every_component_even_if_it_is_zero() -> None:
-    sizes = GoProfile.parse(PROFILE).bytes_by_component
+    sizes = bytes_by_component(parse_text(PROFILE))
     assert tuple(sizes) == tuple(GoComponent)
     assert sizes["backend"] == 0
 
 
 def test_memstats_are_parsed_with_the_profile() -> None:
-    memstats = GoProfile.parse(PROFILE).memstats
+    memstats = parse_text(PROFILE).memstats
     assert memstats == {"HeapAlloc": 1234567, "Stack": 688128}
 
 
 @pytest.mark.parametrize("text", ["", "<html>", "heap profile: 0: 0 [0: 0]"])
 def test_non_profile_text_is_rejected(text: str) -> None:
-    with pytest.raises(ValueError, match="not a Go heap profile"):
-        GoProfile.parse(text)
+    assert parse_text(text) is None

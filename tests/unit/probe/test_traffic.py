@@ -5,9 +5,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from miniet.common.units import MIB
-from miniet.diagnosis.evidence.metrics import MetricSample
-from miniet.diagnosis.evidence.traffic import Traffic, estimate_payload
 from miniet.memory.counts import Counts
+from miniet.probe.metrics import MetricSample
+from miniet.probe.traffic import Traffic, estimate_payload
 from miniet.releases import release_of
 
 

@@ -10,15 +10,10 @@ sums of `Owner`s. The patterns ignore module paths, which differ between release
 """
 
 import re
-from collections import Counter
-from collections.abc import Mapping
-from dataclasses import dataclass
 from enum import Enum, auto
-from typing import Self
 
-from miniet.diagnosis.evidence.model import HeapProfile, HeapStack
-from miniet.diagnosis.evidence.profiles.parser import parse_text
 from miniet.memory.components import GoComponent
+from miniet.probe.heap_profile import HeapProfile, HeapStack
 
 
 class Owner(Enum):
@@ -204,32 +199,10 @@ def owner_of(
     return owner
 
 
-@dataclass(frozen=True, slots=True)
-class GoProfile:
-    """A heap profile, summed by component."""
-
-    bytes_by_component: Mapping[str, int]
-    """Bytes in use after the last garbage collection, by `GoComponent`."""
-    memstats: Mapping[str, int]
-    """Fields of `runtime.MemStats`, such as `HeapAlloc`, when the profile was read."""
-
-    @classmethod
-    def parse(cls, text: str) -> Self:
-        """Parse a profile.
-
-        Raises:
-            ValueError: `text` is not a heap profile in text form.
-        """
-        profile = parse_text(text)
-        if profile is None:
-            raise ValueError("the file is not a Go heap profile in text form")
-        return cls.of(profile)
-
-    @classmethod
-    def of(cls, profile: HeapProfile) -> Self:
-        """Add up the stacks of a parsed profile."""
-        sizes: Counter[str] = Counter(dict.fromkeys(GoComponent, 0))
-        for stack in profile.stacks:
-            if stack.in_use_bytes:
-                sizes[owner_of(stack).component] += stack.in_use_bytes
-        return cls(dict(sizes), profile.memstats)
+def bytes_by_component(profile: HeapProfile) -> dict[str, int]:
+    """Return the bytes in use after the last garbage collection, by `GoComponent`."""
+    sizes: dict[str, int] = dict.fromkeys(GoComponent, 0)
+    for stack in profile.stacks:
+        if stack.in_use_bytes:
+            sizes[owner_of(stack).component] += stack.in_use_bytes
+    return sizes

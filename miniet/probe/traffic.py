@@ -9,9 +9,8 @@ after it has considered the other possible causes.
 from functools import cached_property
 from math import inf
 
-from miniet.diagnosis.evidence.metrics import STARTED, MetricSample
-from miniet.diagnosis.evidence.model import LogDigest, LogEvent
 from miniet.memory.counts import Counts
+from miniet.probe.metrics import MetricSample
 from miniet.releases import Release
 
 LEASES_REVOKED = "etcd_debugging_lease_revoked_total"
@@ -33,9 +32,6 @@ _REJECTIONS = (
 """gRPC codes of requests that etcd did not carry out. A request that timed out or was
 canceled may still have had its effect."""
 _SNAPSHOTS_RECEIVED = "etcd_snap_db_fsync_duration_seconds_count"
-_STARTUP_S = 60
-"""Maximum seconds from process start to etcd's startup log line, even if another
-program embeds etcd."""
 _EQUAL_SHARE = 0.99
 """Two counters count as equal if one is at least this fraction of the other, because
 they are not read at the same instant."""
@@ -70,13 +66,11 @@ class Traffic:
         release: Release,
         *,
         is_miniet: bool = False,
-        log: LogDigest | None = None,
     ) -> None:
         self.sample = sample
         self.counts = counts
         self.release = release
         self.is_miniet = is_miniet
-        self._events = log.events if log else ()
 
     def total(self, *names: str, **labels: str) -> int:
         """Return the sum of a metric's series that have `labels`; 0 if missing."""
@@ -137,36 +131,7 @@ class Traffic:
 
     @property
     def startup_index(self) -> int | None:
-        """The commit index logged at startup; None if unknown or implausible."""
-        return self._startup.value if self._startup else None
-
-    @property
-    def new_revision_count(self) -> int | None:
-        """Number of revisions since startup; None if the initial one is unknown."""
-        first = self._startup.revision if self._startup else None
-        has_applied_all = self.applied_count == self.counts.raft_last_index
-        if first is None and self.knows_applied_count and has_applied_all:
-            first = 1  # the revision of an empty store
-        last = self.counts.current_revision
-        return last - first if first and first <= last else None
-
-    @cached_property
-    def _startup(self) -> LogEvent | None:
-        started_s, last = self.sample.get(STARTED), self.counts.raft_last_index
-        if started_s is None or not self.has_all_entries:
-            return None
-        running_s = self.sample.get("go_memstats_last_gc_time_seconds") or started_s
-        for event in reversed(self._events):
-            if event.kind == "stop" and (event.time_s or inf) < running_s:
-                # This stop ended the previous process, so no older log line can
-                # describe the current process's startup.
-                return None
-            is_near = 0 <= (event.time_s or 0) - started_s < _STARTUP_S
-            index = event.value if event.kind == "start" and is_near else None
-            # Skip a startup whose commit index is not below the scraped one: that
-            # startup happened after the scrape.
-            if index is not None and index < last:
-                return event if self._may_have_applied(last - index) else None
+        """The commit index at startup; None here, because no metric shows it."""
         return None
 
     def _may_have_applied(self, entry_count: int) -> bool:

@@ -1,10 +1,10 @@
 """What follows from a real etcd's figures, and what is only worked out."""
 
-from miniet.diagnosis.evidence.endpoint.etcd_counts import SeenCounts, count
-from miniet.diagnosis.evidence.endpoint.etcd_server import EtcdView
-from miniet.diagnosis.evidence.etcd_flags import Settings
-from miniet.diagnosis.evidence.metrics import Metrics
 from miniet.pb import rpc_pb2
+from miniet.probe.counts import SeenCounts, count
+from miniet.probe.etcd_server import EtcdView
+from miniet.probe.flags import Settings
+from miniet.probe.metrics import Metrics
 from miniet.releases import release_of
 
 KEYS = "etcd_debugging_mvcc_keys_total"

@@ -9,9 +9,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from miniet.diagnosis.evidence.etcd_flags import CATCH_UP
-from miniet.diagnosis.evidence.node.etcd_process import EtcdProcess, exact_start_of
 from miniet.errors import MinietError
+from miniet.probe.etcd_process import EtcdProcess, exact_start_of
+from miniet.probe.flags import CATCH_UP
 from miniet.releases import CATCHUP_ENTRIES, LogPosition, Release, Truncation
 
 _BATCH_ENTRIES = 256

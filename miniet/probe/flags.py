@@ -12,15 +12,13 @@ returned only if it is set.
 Sources: etcd v3.4.23, v3.5.33, v3.6.14 and v3.7.1, by experiment; v3.6 embed/config.go.
 """
 
-import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from enum import StrEnum
 from typing import Any, Self
 
 from miniet.client.endpoint import DEFAULT_PORT, Endpoint
-from miniet.diagnosis.evidence.metrics import Metrics
-from miniet.diagnosis.evidence.model import Configuration, Form, Setting
-from miniet.memory.predict.go_model import parse_go_limit
+from miniet.probe.metrics import Metrics
 from miniet.releases import CATCHUP_ENTRIES, Release
 from miniet.server.settings.command_line import FLAG_OF_NAME, KINDS
 from miniet.server.settings.durations import COMPACTION_MODES, parse_retention
@@ -54,12 +52,19 @@ KEPT = TUNING | {
     "experimental-enable-lease-checkpoint",
 }  # fmt: skip
 """The flags that evidence records. Other flags may hold secrets."""
-DISTINCTIVE = KEPT - {"name", "data-dir", "wal-dir", "enable-pprof", "auth-token"}
-"""The flags in `KEPT` that other programs do not have, and that therefore identify
-etcd."""
 _OFF = 1 << 62
 """Values from here up mean `off`. Go's metrics report a disabled GOGC or GOMEMLIMIT as
 2^63 - 1 or more."""
+
+
+class Form(StrEnum):
+    """How a setting is configured."""
+
+    FLAG = "flag"
+    VARIABLE = "variable"
+    CONFIG_FILE = "config file"
+    REPORTED = "reported"
+    """The server logged the value, but not how it was set."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,13 +146,6 @@ class Settings:
         forms = dict.fromkeys(values, Form.CONFIG_FILE)
         return cls(values, TUNING.isdisjoint(invalid), forms, invalid=invalid)
 
-    @classmethod
-    def of_configuration(cls, configuration: Configuration) -> Self:
-        """Return the settings that `configuration` has recorded."""
-        values = {name: each.value for name, each in configuration.settings.items()}
-        forms = {name: each.form for name, each in configuration.settings.items()}
-        return cls(values, configuration.is_complete, forms)
-
     def of_program(self, program: str) -> Self:
         """Mark the settings as incomplete if `program` embeds etcd.
 
@@ -156,36 +154,6 @@ class Settings:
         if not program or "etcd" in program.lower():
             return self
         return replace(self, is_whole=False, embedded_in=program)
-
-    def configuration(
-        self, origin: str, variables: Mapping[str, str] | None = None
-    ) -> Configuration:
-        """Return the flags that are safe to record, plus Go's runtime variables."""
-        settings = {
-            # Keep only the token type of --auth-token. The remainder holds the paths of
-            # its keys.
-            name: Setting(
-                value.partition(",")[0] if name == "auth-token" else value,
-                self.forms.get(name, Form.REPORTED),
-                origin,
-            )
-            for name, value in self.values.items()
-            if name in KEPT and value
-        }
-        forms = [
-            each.form for each in settings.values() if each.form is not Form.REPORTED
-        ]
-        usual = max(forms, key=forms.count, default=None)
-        for name in GO_VARIABLES:
-            if value := (variables or {}).get(name, ""):
-                settings[name] = Setting(value, Form.VARIABLE, origin)
-        return Configuration(
-            settings=settings,
-            is_complete=self.is_whole,
-            form=Form.CONFIG_FILE if self.config_file else usual,
-            config_file=self.config_file,
-            ignored=self.ignored,
-        )
 
     def urls(self, *names: str) -> list[str]:
         """Return the URLs in the named flags, without Unix sockets."""
@@ -259,15 +227,6 @@ def _from_command_line(words: Sequence[str]) -> Iterator[tuple[str, str]]:
         if word.startswith("-"):
             is_switch = not after or (after[0] == "-" and not after[1:].isdecimal())
             yield name, value if equals else "true" if is_switch else after
-
-
-def is_valid(name: str, text: str) -> bool:
-    """Return False if etcd or Go would reject this value of a recorded setting."""
-    if name == "GOGC":
-        return bool(re.fullmatch(r"off|[-+]?[0-9]+", text))
-    if name == "GOMEMLIMIT":
-        return text == "off" or parse_go_limit(text) is not None
-    return name not in KEPT or parse_flag(name, text) is not None
 
 
 def parse_flag(name: str, text: str, mode: str = "periodic") -> Any:

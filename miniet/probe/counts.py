@@ -10,16 +10,25 @@ unseen       all other counts: events in streams, responses in flight, ...
 """
 
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass, field, fields
 from math import inf
+from pathlib import Path
+from typing import Any
 
 from miniet.client.errors import ClientError
-from miniet.diagnosis.evidence.endpoint.etcd_server import EtcdServer, EtcdView
-from miniet.diagnosis.evidence.endpoint.raft_log import LogRule, log_on_disk
-from miniet.diagnosis.evidence.endpoint.samples import lease_keys
-from miniet.diagnosis.evidence.etcd_flags import CATCH_UP
-from miniet.diagnosis.evidence.traffic import (
+from miniet.client.etcd import EtcdClient
+from miniet.common.schema import LEASE_BUCKET
+from miniet.errors import MinietError
+from miniet.memory.components import GoComponent
+from miniet.memory.counts import Counts
+from miniet.memory.go_memory import GoMemory
+from miniet.memory.process import connection_count
+from miniet.pb import rpc_pb2
+from miniet.probe.etcd_server import EtcdServer, EtcdView
+from miniet.probe.flags import CATCH_UP
+from miniet.probe.raft_log import LogRule, log_on_disk
+from miniet.probe.traffic import (
     DELETE_TOTAL,
     FROM_WAL,
     PUT_TOTAL,
@@ -27,10 +36,6 @@ from miniet.diagnosis.evidence.traffic import (
     estimate_payload,
     heap_items_max,
 )
-from miniet.memory.components import GoComponent
-from miniet.memory.counts import Counts
-from miniet.memory.go_memory import GoMemory
-from miniet.memory.process import connection_count
 
 ASSUMED_KEY_BYTES = 48
 """Length of a typical key, such as /registry/pods/NAMESPACE/NAME."""
@@ -41,6 +46,7 @@ _EMPTY_FILES = 17
 """Number of file descriptors that an etcd without clients has open."""
 _PEER_FILES = 5
 """Additional open file descriptors for each other member."""
+_LEASES_MAX = 16
 
 
 @dataclass(slots=True)
@@ -195,7 +201,6 @@ def _lease_ids(server: EtcdServer, is_bounded: bool) -> Sequence[int] | None:
             return server.client.leases()
     if server.process is None or (snap := server.process.snap_directory) is None:
         return None
-    from miniet.diagnosis.evidence.disk.stored import read_lease_ids
 
     return read_lease_ids(snap / "db")
 
@@ -279,3 +284,42 @@ def _add_log(
     if not found and (guess := estimate_payload(traffic, profiled)):
         payload, rests_on = guess
         seen.add({"raft_payload_bytes": payload}, f"{rests_on}; {basis}")
+
+
+def lease_keys(client: EtcdClient, leases: Sequence[int]) -> dict[str, int] | None:
+    """Estimate the number of leases with keys, and the number and bytes of the keys.
+
+    Returns:
+        the counts by their names in `Counts`; None if a request fails, such as for lack
+        of permission.
+    """
+    asked = leases[:: max(1, -(-len(leases) // _LEASES_MAX))]
+    keys: list[Sequence[Any]] = []
+    for lease in asked:
+        request = rpc_pb2.LeaseTimeToLiveRequest(ID=lease, keys=True)
+        try:
+            answer = client.call(
+                "Lease/LeaseTimeToLive", request, rpc_pb2.LeaseTimeToLiveResponse
+            )
+        except ClientError:
+            return None
+        keys.append(answer.keys)
+    share = len(leases) / max(1, len(asked))
+    return {
+        "keyed_lease_count": round(share * sum(map(bool, keys))),
+        "attached_key_count": round(share * sum(map(len, keys))),
+        "attached_key_bytes": round(share * sum(len(key) for of in keys for key in of)),
+    }
+
+
+def read_lease_ids(backend: Path) -> list[int] | None:
+    """List the leases in a running server's backend; None if it cannot be read."""
+    from miniet.backend import open_tree_file  # Unix-only
+
+    try:
+        with closing(open_tree_file(backend)) as file:
+            pairs = file.pairs(LEASE_BUCKET)
+            ids = [int.from_bytes(key, "big", signed=True) for key, _ in pairs]
+            return None if file.damage_count else ids
+    except OSError, ValueError, MinietError:
+        return None

@@ -12,7 +12,7 @@ import pytest
 
 from miniet.client.endpoint import Endpoint
 from miniet.client.errors import ClientError
-from miniet.diagnosis.evidence.node.etcd_process import (
+from miniet.probe.etcd_process import (
     EtcdProcess,
     exact_start_of,
     find_process,

@@ -2,14 +2,14 @@
 
 import pytest
 
-from miniet.diagnosis.evidence.etcd_flags import (
+from miniet.pb import rpc_pb2
+from miniet.probe.flags import (
     Settings,
     flags_in_force,
     told_by_server,
     variables_in_force,
 )
-from miniet.diagnosis.evidence.metrics import Metrics
-from miniet.pb import rpc_pb2
+from miniet.probe.metrics import Metrics
 from miniet.releases import release_of
 
 CATCH_UP = "snapshot-catchup-entries"

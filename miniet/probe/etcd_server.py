@@ -10,17 +10,17 @@ from typing import Any, Self
 
 from miniet.client.errors import ClientError
 from miniet.client.etcd import EtcdClient
-from miniet.diagnosis.evidence.endpoint.pages import Pages
-from miniet.diagnosis.evidence.etcd_flags import (
+from miniet.memory.go_numbers import go_integer
+from miniet.probe.etcd_process import EtcdProcess, find_process
+from miniet.probe.flags import (
     GO_VARIABLES,
     Settings,
     flags_in_force,
     told_by_server,
     variables_in_force,
 )
-from miniet.diagnosis.evidence.metrics import Metrics
-from miniet.diagnosis.evidence.node.etcd_process import EtcdProcess, find_process
-from miniet.memory.go_numbers import go_integer
+from miniet.probe.metrics import Metrics
+from miniet.probe.pages import Pages
 from miniet.releases import Release, release_of
 
 

@@ -9,8 +9,6 @@ from typing import Any
 
 from miniet.client.errors import ClientError
 from miniet.client.etcd import EtcdClient
-from miniet.diagnosis.evidence.endpoint.pages import Pages
-from miniet.diagnosis.evidence.metrics import Metrics, MetricSample
 from miniet.memory.health import (
     Alarm,
     Backend,
@@ -20,6 +18,8 @@ from miniet.memory.health import (
     RevisionSample,
 )
 from miniet.pb import rpc_pb2
+from miniet.probe.metrics import Metrics, MetricSample
+from miniet.probe.pages import Pages
 
 MEMBER_TIMEOUT_S = 3.0
 """Timeout for another member's status. All members are queried concurrently."""
