@@ -51,7 +51,7 @@ EXTENDED_SUITES = (
     "tests/unit/tools/explore/test_projection.py",
     "tests/unit/memory/test_prefixes.py::test_too_many_top_level_",
     "tests/unit/memory/predict/test_workload_limit.py::test_adding_operations_",
-    "tests/unit/diagnosis/report/test_plot.py",
+    "tests/unit/tools/lab/output/test_plots.py",
     "tests/unit/testing/test_check_cache.py",
     "tests/unit/testing/test_other_watchers.py",
     "tests/unit/trace/keys/test_key_shapes.py::test_sparkline_points_match_the_true_counts_of_new_keys",

@@ -20,7 +20,7 @@ from pathlib import Path
 
 import miniet
 from miniet.diagnosis.evidence import EvidenceError
-from miniet.diagnosis.report.doctor_page import one_limit
+from miniet.diagnosis.pages.doctor_page import one_limit
 from tests.support.cgroup import can_create_cgroups
 
 from .advice import ADVICE_FILE, can_follow, follow_advice

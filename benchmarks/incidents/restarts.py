@@ -9,7 +9,7 @@ from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.doctor.finding import Finding, How
 from miniet.diagnosis.evidence import Evidence, collect
 from miniet.diagnosis.evidence.merge import merge
-from miniet.diagnosis.report.doctor_page import one_limit
+from miniet.diagnosis.pages.doctor_page import one_limit
 from miniet.memory.predict import MemoryLimit
 
 from .incident import Incident

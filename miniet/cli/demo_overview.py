@@ -16,13 +16,13 @@ from miniet.cli.html_report import save_report
 from miniet.cli.lab import progress_line
 from miniet.common.commands import quote
 from miniet.common.units import number
-from miniet.diagnosis.report import text
-from miniet.diagnosis.report.run import Variant
 from miniet.embedded.cluster.member import Member
 from miniet.releases import DEFAULT_RELEASE
+from miniet.report import text
 from miniet.tools.demo import five_structures, page
 from miniet.tools.demo.tracing import trace_only_marks, use_one_frame
 from miniet.tools.lab import LabError, Options
+from miniet.tools.lab.run import Variant
 from miniet.tools.lab.runner import Lab
 from miniet.tools.lab.scenarios import case_study
 from miniet.tools.lab.subject import Progress, Subject

@@ -22,11 +22,11 @@ from miniet.diagnosis.doctor.diagnosis import diagnose
 from miniet.diagnosis.evidence import Evidence
 from miniet.diagnosis.evidence.node.collector import collector_script
 from miniet.diagnosis.evidence.sources import SKIPPED_ENDPOINT
-from miniet.diagnosis.report import text
-from miniet.diagnosis.report.cluster_page import MemberReport, cluster_page
-from miniet.diagnosis.report.doctor_page import doctor_page
-from miniet.diagnosis.report.document import Document
-from miniet.diagnosis.report.html.diagnosis import diagnosis_page
+from miniet.diagnosis.pages.cluster_page import MemberReport, cluster_page
+from miniet.diagnosis.pages.doctor_page import doctor_page
+from miniet.diagnosis.pages.html_page import diagnosis_page
+from miniet.report import text
+from miniet.report.document import Document
 
 
 def _print_collector(context: click.Context, _: click.Parameter, is_set: bool) -> None:

@@ -10,7 +10,7 @@ from miniet.common.private_files import write_private
 from miniet.common.terminal import escape
 
 if TYPE_CHECKING:
-    from miniet.diagnosis.report.html.page import Page
+    from miniet.report.html.page import Page
 
 _DOCTYPE = b"<!DOCTYPE html>"
 
@@ -46,7 +46,7 @@ html_option = click.option(
 def save_report(page: "Page", path: Path) -> None:
     """Write the page and print its path; on an error, exit with status 2."""
     # Imported here: the HTML writer loads the doctor, which would slow every startup.
-    from miniet.diagnosis.report.html.writer import chart_warning, write_page
+    from miniet.report.html.writer import chart_warning, write_page
 
     try:
         write_private(path, write_page(page))

@@ -9,6 +9,7 @@ import click
 
 from miniet.cli.bounds import hide_bounds
 from miniet.cli.errors import give_up
+from miniet.cli.pages.memory import file_notes
 from miniet.cli.reading import credentials_options, target_argument, wal_dir_option
 from miniet.cli.signals import exit_on_signals
 from miniet.cli.target import choose_endpoint, is_path, progress, read_files
@@ -26,9 +27,7 @@ from miniet.diagnosis.evidence.endpoint.key_pages import (
 )
 from miniet.diagnosis.evidence.key_sizes import KeyTally
 from miniet.diagnosis.evidence.model import KeyFacts
-from miniet.diagnosis.report import text
-from miniet.diagnosis.report.pages import file_notes
-from miniet.diagnosis.report.prefixes import keys_page
+from miniet.diagnosis.pages.prefixes import keys_page
 from miniet.errors import MinietError
 from miniet.memory.capture import Capture, Source
 from miniet.memory.prefix_table import PrefixTable, table_of
@@ -37,6 +36,7 @@ from miniet.memory.records import to_json
 from miniet.probe.capture import capture_etcd, own_capture
 from miniet.probe.etcd_server import EtcdServer
 from miniet.releases import release_of
+from miniet.report import text
 
 _OF_LOG = ("log_entry_count", "log_bytes")
 _KEY_S = 120e-6

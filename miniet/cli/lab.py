@@ -22,17 +22,17 @@ from miniet.cli.types import Duration
 from miniet.client import NO_CREDENTIALS
 from miniet.common.commands import join
 from miniet.common.terminal import escape
-from miniet.diagnosis.report import data, plot, text
-from miniet.diagnosis.report.html.lab import lab_page
-from miniet.diagnosis.report.run import Run
 from miniet.errors import MinietError
 from miniet.releases import ARTICLE_RELEASE
+from miniet.report import plot, text
 from miniet.server.settings.flag import RELEASE
 from miniet.tools.lab import LabError, Options, Scenario, run_scenario, target_of
+from miniet.tools.lab.output import plots
+from miniet.tools.lab.output.page import lab_page, run_page, summary_page
+from miniet.tools.lab.run import FORMAT, Run
 from miniet.tools.lab.runner import check_run
 from miniet.tools.lab.scenarios import SCENARIOS
 from miniet.tools.lab.subject import Progress
-from miniet.tools.lab.summary import summary_page
 from miniet.tools.lab.target import PREFIX, Embedded
 
 _WIDTH = 80
@@ -210,7 +210,7 @@ def run_one(
             run = run_scenario(scenario, replace(options, progress=progress))
         click.echo(err=True)
         if verbose:
-            click.echo(text.render(run))
+            click.echo(text.write(run_page(run)))
         click.echo(text.write(summary_page(run)), nl=False)
         _write_report(run, directory)
     except (MinietError, OSError) as error:
@@ -232,9 +232,9 @@ def _directory(path: Path) -> Iterator[None]:
 
 def _write_report(run: Run, directory: Path) -> None:
     """Write the files of the report, and print where they are."""
-    data.save(run, directory / "run.json")
+    FORMAT.save(run, directory / "run.json")
     with suppress(plot.PlotsMissingError):  # the HTML report has the same charts
-        plot.save(run, directory)
+        plots.save(run, directory)
     save_report(lab_page(run), directory / "report.html")
 
 

@@ -10,6 +10,8 @@ import click
 
 from miniet.cli.errors import give_up
 from miniet.cli.html_report import html_option, save_report
+from miniet.cli.pages.live import view
+from miniet.cli.pages.memory import capture_page, memory_page
 from miniet.cli.reading import (
     Reader,
     credentials_options,
@@ -23,15 +25,14 @@ from miniet.common.private_files import open_private
 from miniet.common.terminal import escape
 from miniet.common.units import parse_seconds
 from miniet.diagnosis.doctor.ledger import Ledger
-from miniet.diagnosis.report import text
-from miniet.diagnosis.report.html.memory import diff_page, memory_page
-from miniet.diagnosis.report.live import view
-from miniet.diagnosis.report.pages import capture_page, growth_page
 from miniet.errors import MinietError
 from miniet.memory.capture import Capture
 from miniet.memory.predict.prediction import Prediction
 from miniet.memory.records import to_json
 from miniet.probe.capture import read_snapshot, set_tracing
+from miniet.report import text
+from miniet.report.growth import growth_page
+from miniet.report.html.flame_pages import diff_page
 
 _WATCH_S = 2.0
 _TRACING = {

@@ -10,6 +10,8 @@ import click
 
 from miniet.cli.bounds import hide_bounds
 from miniet.cli.errors import give_up
+from miniet.cli.pages.forecast import Forecast, forecast_page
+from miniet.cli.pages.memory import file_notes
 from miniet.cli.reading import (
     credentials_options,
     read_member,
@@ -35,12 +37,8 @@ from miniet.diagnosis.doctor.withheld import (
 )
 from miniet.diagnosis.evidence import Evidence
 from miniet.diagnosis.evidence.formats.documents import load_json
-from miniet.diagnosis.report import text
-from miniet.diagnosis.report.doctor_page import one_limit
-from miniet.diagnosis.report.document import Document, Paragraph
-from miniet.diagnosis.report.forecast import Forecast, forecast_page
-from miniet.diagnosis.report.limit import limit_page
-from miniet.diagnosis.report.pages import file_notes
+from miniet.diagnosis.pages.doctor_page import one_limit
+from miniet.diagnosis.pages.limit import limit_page
 from miniet.errors import MinietError
 from miniet.memory.capture import FORMAT, Capture
 from miniet.memory.counts import Counts
@@ -59,6 +57,8 @@ from miniet.memory.predict.workload import SIZES
 from miniet.memory.predict.workload_limit import workload_limit
 from miniet.memory.records import to_json
 from miniet.releases import CATCHUP_ENTRIES, DEFAULT_RELEASE
+from miniet.report import text
+from miniet.report.document import Document, Paragraph
 
 _ONE_SOURCE = (
     "choose only one of --counts, --server, --data and the workload options, such as "

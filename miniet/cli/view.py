@@ -24,12 +24,12 @@ from miniet.common.units import MIB
 from miniet.diagnosis.doctor.api import diagnose
 from miniet.diagnosis.evidence import Evidence, collect_members
 from miniet.diagnosis.evidence.sources import is_path
-from miniet.diagnosis.report.cluster_page import MemberReport
-from miniet.diagnosis.report.html.diagnosis import diagnosis_page
-from miniet.diagnosis.report.html.writer import chart_warning
+from miniet.diagnosis.pages.cluster_page import MemberReport
+from miniet.diagnosis.pages.html_page import diagnosis_page
 from miniet.diagnosis.view.monitor import Monitor, Reading
 from miniet.diagnosis.view.roster import Target
 from miniet.diagnosis.view.server import ViewServer
+from miniet.report.html.writer import chart_warning
 
 _POLL_S = 5
 

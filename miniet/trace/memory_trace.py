@@ -156,7 +156,7 @@ class MemoryTrace:
 
     def save_report(self, path: str | os.PathLike[str]) -> None:
         """Write an HTML report with the timeline and flame graphs."""
-        from miniet.diagnosis.report.html.writer import write_page
+        from miniet.report.html.writer import write_page
         from miniet.trace.output.page import page_of
 
         write_private(path, write_page(page_of(result_of(self))))
@@ -185,7 +185,7 @@ class MemoryTrace:
     def _repr_html_(self) -> str | None:
         if self._handle.result is None:
             return None
-        from miniet.diagnosis.report import plot
+        from miniet.report import plot
         from miniet.trace.output.chart import trace_png
 
         text = f"<pre>{escape(repr(self))}</pre>"

@@ -4,11 +4,10 @@ import re
 
 import pytest
 
-from miniet.diagnosis.report import data
-from miniet.diagnosis.report.run import Run
-from miniet.diagnosis.report.text import render, write
+from miniet.report.text import render, write
 from miniet.tools.lab import Options, Scenario, run_scenario, target_of
-from miniet.tools.lab.summary import summary_page
+from miniet.tools.lab.output.page import summary_page
+from miniet.tools.lab.run import FORMAT, Run
 from tests.conformance.api.conftest import NEEDS_ETCD
 from tests.conformance.api.targets import etcd_binary
 
@@ -28,7 +27,7 @@ def run(scenario: Scenario, target: str, scale: float) -> Run:
     for variant in result.variants:
         if prediction := variant.stages[-1].prediction:
             assert f"for etcd {prediction.profile}" in result.verdict[-1]
-    assert data.from_json(data.to_json(result)) == result
+    assert FORMAT.from_json(Run, FORMAT.to_json(result)) == result
     return result
 
 

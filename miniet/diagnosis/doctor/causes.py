@@ -9,13 +9,13 @@ from dataclasses import dataclass
 from miniet.common.units import counted, number, size
 from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.facts import Facts
-from miniet.diagnosis.doctor.parts import Method, Part
 from miniet.diagnosis.doctor.thresholds import (
     CAUSE_SHARE,
     FAN_OUT_MIN,
     STUCK_RANGES,
     UNUSUAL_FACTOR,
 )
+from miniet.memory.parts import Method, Part
 from miniet.memory.predict.calibration import READ_COPIES
 from miniet.memory.predict.limit import DEFRAGMENTED_COPIES, is_learnt
 

@@ -24,7 +24,6 @@ from miniet.common.units import MIB
 from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.doctor.heap_owners import PART_OF
 from miniet.diagnosis.doctor.operations import OPERATIONS
-from miniet.diagnosis.doctor.parts import Entry, Method, Part, Suspect
 from miniet.diagnosis.doctor.thresholds import (
     CLOSE_FACTOR,
     NOISE_BYTES,
@@ -34,6 +33,7 @@ from miniet.diagnosis.doctor.thresholds import (
 from miniet.memory.components import COUNTERPARTS, GoComponent
 from miniet.memory.estimate import estimated_bytes
 from miniet.memory.go_numbers import go_integer
+from miniet.memory.parts import Entry, Method, Part
 from miniet.memory.predict import calibration as fitted
 from miniet.memory.predict.history import History
 from miniet.memory.predict.live_heap import live_heap
@@ -61,6 +61,15 @@ _GUESS_BYTES = 16 * MIB
 be small, so the guess alone must never be large enough to cause a finding."""
 _PROFILE = "heap profile"
 _LOG = "raft_payload_bytes"
+
+
+@dataclass(frozen=True, slots=True)
+class Suspect:
+    """A part that may hold unexplained heap, or may have caused a peak."""
+
+    part: Part
+    size_bytes: int
+    """The most bytes that the part can explain, given the evidence."""
 
 
 @dataclass(frozen=True, slots=True)

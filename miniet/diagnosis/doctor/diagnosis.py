@@ -30,7 +30,6 @@ from miniet.diagnosis.doctor.limit import (
     may_cover_old_wal,
 )
 from miniet.diagnosis.doctor.operations import OPERATIONS
-from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.period import Period
 from miniet.diagnosis.doctor.retention import growth_note
 from miniet.diagnosis.doctor.thresholds import LARGE_VALUE_BYTES, POSSIBLE_WEIGHT
@@ -39,6 +38,7 @@ from miniet.diagnosis.doctor.usage import settle
 from miniet.diagnosis.doctor.withheld import withheld_note
 from miniet.diagnosis.evidence.model import Distribution, Evidence
 from miniet.memory.capture import Capture, Source
+from miniet.memory.parts import Part
 from miniet.memory.predict import MemoryLimit
 from miniet.memory.records import to_json
 

@@ -16,7 +16,6 @@ from miniet.diagnosis.doctor.finding import Confidence
 from miniet.diagnosis.doctor.findings.container import unreclaimable_bytes
 from miniet.diagnosis.doctor.member_facts import DEFAULT_HEAP_FACTOR
 from miniet.diagnosis.doctor.moments import Run, explained
-from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.thresholds import (
     GROWTH_S_MIN,
     HEALTHY_LOG_BYTES,
@@ -26,6 +25,7 @@ from miniet.diagnosis.doctor.thresholds import (
     SUDDEN_S,
 )
 from miniet.diagnosis.evidence.series import AFTER_OOM_KILL, OOM_KILLS
+from miniet.memory.parts import Part
 from miniet.memory.predict.calibration import READ_COPIES
 
 _PEAKS_MAX = 8

@@ -15,7 +15,6 @@ from math import inf
 
 from miniet.diagnosis.doctor.heap_owners import PART_OF, Attribution, attribute
 from miniet.diagnosis.doctor.member_facts import COLLECTIONS
-from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.raft_facts import RaftFacts
 from miniet.diagnosis.doctor.thresholds import (
     BACKLOG_EVENTS,
@@ -25,6 +24,7 @@ from miniet.diagnosis.doctor.thresholds import (
     NOISE_BYTES,
 )
 from miniet.diagnosis.evidence.model import KeySize, RecordSizes, RequestGroup
+from miniet.memory.parts import Part
 from miniet.memory.predict.calibration import (
     BATCH_OPERATIONS,
     READ_COPIES,

@@ -5,9 +5,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from miniet.common.units import KIB
-from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.thresholds import LARGE_RESPONSE_BYTES, QUEUED_RESPONSES
 from miniet.memory.components import GoComponent
+from miniet.memory.parts import Part
 from miniet.probe.heap_owners import Owner, owner_of
 from miniet.probe.heap_profile import HeapProfile, HeapStack
 

@@ -10,13 +10,14 @@ command that splits RSS renders this ledger.
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from miniet.diagnosis.doctor.claims import fit, split_heap, total
+from miniet.common.units import parse_size, rough_size, size
+from miniet.diagnosis.doctor.claims import Suspect, fit, split_heap, total
 from miniet.diagnosis.doctor.container import Container, container_of
 from miniet.diagnosis.doctor.facts import Facts
-from miniet.diagnosis.doctor.parts import Entry, Method, Part, Suspect
 from miniet.diagnosis.doctor.peak import Spike, spike_of
 from miniet.diagnosis.evidence.model import Evidence
 from miniet.memory.capture import Capture
+from miniet.memory.parts import Entry, Method, Part
 from miniet.memory.predict import calibration as fitted
 from miniet.memory.process import ProcessMemory
 
@@ -233,3 +234,10 @@ def _estimated_peak(facts: Facts, entries: list[Entry]) -> int | None:
         return None
     beside = (e for e in entries if e.part in (Part.RUNTIME, Part.MAPPED_FILE))
     return facts.heap_peak_bytes + go.stack_in_use_bytes + total(beside)
+
+
+def rough_part(part_bytes: int, *whole_bytes: int) -> str:
+    """Format an estimate, with more digits if rounding would exceed `whole_bytes`."""
+    rough = rough_size(part_bytes)
+    is_past = any(part_bytes <= whole < parse_size(rough) for whole in whole_bytes)
+    return size(part_bytes) if is_past else rough

@@ -33,7 +33,6 @@ from miniet.diagnosis.doctor.findings.raft import (
     write_bytes,
 )
 from miniet.diagnosis.doctor.operations import OPERATIONS
-from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.period import Period
 from miniet.diagnosis.doctor.retention import (
     advised_retention_s,
@@ -54,6 +53,7 @@ from miniet.diagnosis.doctor.withheld import (
 )
 from miniet.memory.capture import Capture, Source
 from miniet.memory.go_numbers import go_integer
+from miniet.memory.parts import Part
 from miniet.memory.predict import MemoryLimit, limit_of, under_release
 from miniet.memory.predict.calibration import SEGMENT_BYTES
 from miniet.memory.predict.limit import (

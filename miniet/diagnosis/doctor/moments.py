@@ -18,14 +18,15 @@ from functools import cached_property
 from itertools import pairwise
 
 from miniet.diagnosis.doctor.case import Case
+from miniet.diagnosis.doctor.claims import Suspect
 from miniet.diagnosis.doctor.ledger import Ledger, ledger_of
 from miniet.diagnosis.doctor.operations import OPERATIONS
-from miniet.diagnosis.doctor.parts import Entry, Method, Part, Suspect
 from miniet.diagnosis.doctor.peak import Spike
 from miniet.diagnosis.evidence import series
 from miniet.diagnosis.evidence.derived import with_capture
 from miniet.diagnosis.evidence.model import Evidence, History, Kind, LogDigest
 from miniet.diagnosis.evidence.series import RESIDENT, time_of
+from miniet.memory.parts import Entry, Method, Part
 from miniet.probe.metrics import STARTED, MetricSample
 
 OPEN_ENDED = (Part.RAFT_LOG, Part.WATCH_BACKLOG, Part.UNEXPLAINED, *OPERATIONS)

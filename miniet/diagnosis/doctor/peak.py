@@ -7,11 +7,11 @@ after the pages went back to the OS.
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from miniet.diagnosis.doctor.claims import Heap, total
+from miniet.diagnosis.doctor.claims import Heap, Suspect, total
 from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.doctor.operations import OPERATIONS
-from miniet.diagnosis.doctor.parts import Part, Suspect
 from miniet.diagnosis.doctor.thresholds import SPIKE_BYTES_MIN, SUSPECT_SHARE
+from miniet.memory.parts import Part
 from miniet.memory.predict import calibration as fitted
 from miniet.probe.traffic import ALLOCATION_FACTOR
 

@@ -22,11 +22,11 @@ from miniet.diagnosis.doctor.finding import Confidence
 from miniet.diagnosis.doctor.findings.container import unreclaimable_bytes
 from miniet.diagnosis.doctor.ledger import Ledger
 from miniet.diagnosis.doctor.moments import OPEN_ENDED, Run, explained, runs_of
-from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.thresholds import HEALTHY_LOG_BYTES, RISE_BYTES_MIN
 from miniet.diagnosis.doctor.timeline import Event, EventKind, Forecast, Point, Timeline
 from miniet.diagnosis.evidence import series
 from miniet.diagnosis.evidence.model import History
+from miniet.memory.parts import Part
 from miniet.probe.health import parse_alarms
 from miniet.probe.metrics import MetricSample
 

@@ -9,7 +9,7 @@ from miniet.common.units import counted, rough_size, size
 from miniet.diagnosis.doctor import remedies
 from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.finding import Step, by_hand, run
-from miniet.diagnosis.doctor.parts import rough_part
+from miniet.diagnosis.doctor.ledger import rough_part
 from miniet.diagnosis.doctor.pending_pages import pending_bytes
 from miniet.diagnosis.doctor.remedies import Change
 from miniet.diagnosis.doctor.retention import (

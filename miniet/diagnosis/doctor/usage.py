@@ -6,14 +6,15 @@ from dataclasses import dataclass
 from miniet.common.units import size
 from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.finding import Confidence, Finding, Step, by_hand, run
+from miniet.diagnosis.doctor.ledger import rough_part
 from miniet.diagnosis.doctor.operations import OPERATIONS
-from miniet.diagnosis.doctor.parts import Method, Part, rough_part
 from miniet.diagnosis.doctor.thresholds import (
     IDLE_SHARE,
     LIVE_BYTES_MIN,
     PAST_SPIKE_BYTES_MIN,
     RESIDENT_SHARE_MIN,
 )
+from miniet.memory.parts import Method, Part
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,7 +20,6 @@ from miniet.diagnosis.doctor.heap_owners import PART_OF
 from miniet.diagnosis.doctor.ledger import Ledger
 from miniet.diagnosis.doctor.limit import pinned_bytes
 from miniet.diagnosis.doctor.operations import OPERATIONS
-from miniet.diagnosis.doctor.parts import Entry, Method, Part
 from miniet.diagnosis.doctor.remedies import change_settings
 from miniet.diagnosis.doctor.retention import (
     HOUR_S,
@@ -30,6 +29,7 @@ from miniet.diagnosis.doctor.retention import (
 )
 from miniet.memory.counts import Counts
 from miniet.memory.go_numbers import go_integer
+from miniet.memory.parts import Entry, Method, Part
 from miniet.memory.predict import (
     GoModel,
     MemoryLimit,

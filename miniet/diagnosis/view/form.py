@@ -14,7 +14,6 @@ from miniet.common.units import (
     size,
 )
 from miniet.diagnosis.doctor.case import Case
-from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.what_if import Outcome, Scenario, present_scenario, what_if
 from miniet.diagnosis.doctor.withheld import (
     WRITE_RATE,
@@ -25,12 +24,13 @@ from miniet.diagnosis.doctor.withheld import (
 )
 from miniet.diagnosis.evidence import Evidence
 from miniet.diagnosis.evidence.series import RESIDENT
-from miniet.diagnosis.report.document import Block, Paragraph
-from miniet.diagnosis.report.html.blocks import write_blocks
-from miniet.diagnosis.report.html.chart_data import ledger_json
-from miniet.diagnosis.report.limit import limit_verdict
-from miniet.diagnosis.report.steps import step_blocks
+from miniet.diagnosis.pages.limit import limit_verdict
+from miniet.diagnosis.pages.steps import step_blocks
+from miniet.memory.parts import Part
 from miniet.releases import CURRENT, release_of
+from miniet.report.document import Block, Paragraph
+from miniet.report.html.blocks import write_blocks
+from miniet.report.html.chart_data import ledger_json
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -7,7 +7,7 @@ from miniet.diagnosis.doctor.diagnosis import Diagnosis
 from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.evidence import Evidence, series
 from miniet.diagnosis.evidence.model import History
-from miniet.diagnosis.report.cluster_page import MemberReport
+from miniet.diagnosis.pages.cluster_page import MemberReport
 from miniet.probe.metrics import MetricSample, series_name, split_series
 
 POINTS_MAX = 360

@@ -5,11 +5,11 @@ from contextlib import suppress
 from typing import Any
 from urllib.parse import parse_qsl
 
-from miniet.diagnosis.report.html.diagnosis import diagnosis_page
-from miniet.diagnosis.report.html.writer import page_update, write_page
+from miniet.diagnosis.pages.html_page import diagnosis_page
 from miniet.diagnosis.view.form import submit
-from miniet.diagnosis.view.local import LocalHandler, LocalServer
 from miniet.diagnosis.view.monitor import Reading
+from miniet.report.html.writer import page_update, write_page
+from miniet.report.local import LocalHandler, LocalServer
 
 _QUERY_LENGTH_MAX = 1000
 

@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from miniet.common.units import signed_size
-from miniet.diagnosis.report.document import BarChart, Document, Paragraph
-from miniet.diagnosis.report.html.page import Mark, Page, Track
-from miniet.diagnosis.report.sheet import Column, Sheet
 from miniet.memory.components import Component
+from miniet.report.document import BarChart, Document, Paragraph
+from miniet.report.html.page import Mark, Page, Track
+from miniet.report.sheet import Column, Sheet
 from miniet.tools.demo.five_structures import STRUCTURES, new_server
 from miniet.tools.demo.screens import SCREENS
 from miniet.tools.demo.tracing import use_one_frame

@@ -8,10 +8,10 @@ from typing import Any
 
 from miniet.common.compiled import INTERPRETED_VARIABLE
 from miniet.common.version import MINIET_VERSION
-from miniet.diagnosis.report.html import bundle, write_path
-from miniet.diagnosis.report.palette import COLOURS
-from miniet.diagnosis.view.local import LocalHandler, LocalServer
 from miniet.errors import MinietError
+from miniet.report.html import bundle, write_path
+from miniet.report.local import LocalHandler, LocalServer
+from miniet.report.palette import COLOURS
 from miniet.tools.explore.explorer import Explorer
 from miniet.tools.explore.fields import ActionError, Fields
 from miniet.tools.explore.lessons import LESSONS

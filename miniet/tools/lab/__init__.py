@@ -5,7 +5,7 @@
                   │          ├── target: `miniet serve` or an etcd binary as child
                   │          │   processes, or a running server
                   │          └── a capture and a prediction for etcd at every stage
-                  └────► Run: variants, verdict, charts, for miniet.diagnosis.report
+                  └────► Run: variants, verdict, charts, for `output`
 
 With `--members 3` each server is a cluster of three. Each member is then reported as
 a separate variant.

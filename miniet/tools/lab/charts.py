@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Sequence
 
-from miniet.diagnosis.report.run import Chart, Series
+from miniet.report.chart import Chart, Series
 from miniet.tools.lab.costs import Cost
 
 PREDICTED = "etcd, predicted"

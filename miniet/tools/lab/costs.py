@@ -4,9 +4,9 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
 from miniet.common.units import rough_size, size
-from miniet.diagnosis.report.run import Stage, Variant
 from miniet.memory.components import COUNTERPARTS, Component
 from miniet.tools.lab.figures import stage_of
+from miniet.tools.lab.run import Stage, Variant
 from miniet.tools.lab.tables import TOO_SMALL, Cell
 
 MEASURED_BYTES_MIN = 700_000

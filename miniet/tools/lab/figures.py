@@ -3,11 +3,11 @@
 from collections.abc import Sequence
 from dataclasses import replace
 
-from miniet.diagnosis.report.run import Stage, Variant
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
 from miniet.memory.go_numbers import go_integer
 from miniet.releases import CATCHUP_ENTRIES, release_of
+from miniet.tools.lab.run import Stage, Variant
 
 
 def by_setup(variants: Sequence[Variant]) -> dict[str, list[Variant]]:

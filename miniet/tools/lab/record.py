@@ -5,12 +5,12 @@ from dataclasses import replace
 
 from miniet.client import ClientError, EtcdClient
 from miniet.client.calls import LONG_TIMEOUT_S
-from miniet.diagnosis.report.run import Stage
 from miniet.memory.capture import Capture
 from miniet.memory.inspection.model import Inspection
 from miniet.memory.predict import GoModel, model_of, step_capture
 from miniet.probe.capture import read_capture
 from miniet.tools.lab.figures import byte_limit
+from miniet.tools.lab.run import Stage
 from miniet.tools.lab.target import Server
 
 _ITEMS = 8

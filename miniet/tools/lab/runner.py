@@ -11,14 +11,15 @@ from typing import Protocol
 from miniet.clock import Clock, SystemClock
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.units import counted
-from miniet.diagnosis.report.labels import field_label
-from miniet.diagnosis.report.run import Chart, Run, Table, Variant
 from miniet.releases import ARTICLE_RELEASE
+from miniet.report.chart import Chart
+from miniet.report.labels import field_label
 from miniet.server.errors import StartError
 from miniet.tools.lab import machine
 from miniet.tools.lab.errors import LabError
 from miniet.tools.lab.figures import etcd_of, leaders
 from miniet.tools.lab.machine import Need
+from miniet.tools.lab.run import Run, Table, Variant
 from miniet.tools.lab.subject import Progress, Subject, SubjectContext
 from miniet.tools.lab.target import PREFIX, Embedded, Running, Setup, Target
 

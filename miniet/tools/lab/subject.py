@@ -10,11 +10,11 @@ from typing import Protocol, Self
 
 from miniet.client import ClientError, EtcdClient
 from miniet.clock import Clock
-from miniet.diagnosis.report.labels import stage_label
-from miniet.diagnosis.report.run import Variant
 from miniet.memory.capture import Capture
 from miniet.memory.timeline import Timeline
+from miniet.tools.lab.labels import stage_label
 from miniet.tools.lab.record import Record
+from miniet.tools.lab.run import Variant
 from miniet.tools.lab.target import Server, Servers, Setup
 
 SETTLE_S = 0.25

@@ -7,7 +7,7 @@ predicted`.
 from collections.abc import Iterable, Mapping
 
 from miniet.common.units import MIB
-from miniet.diagnosis.report.run import Table
+from miniet.tools.lab.run import Table
 
 Cell = str | int | float
 

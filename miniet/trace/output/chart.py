@@ -4,9 +4,9 @@ from io import BytesIO
 
 from miniet.common.terminal import escape
 from miniet.common.units import MIB
-from miniet.diagnosis.report import plot
-from miniet.diagnosis.report.palette import COLOURS, LINE_STYLES, PART_OF
 from miniet.memory.components import Component
+from miniet.report import plot
+from miniet.report.palette import COLOURS, LINE_STYLES, PART_OF
 from miniet.trace.data.samples import HEAP, Samples
 
 _MARKS_MAX = 20

@@ -7,18 +7,18 @@ from pathlib import Path
 
 from miniet.common.units import KIB
 from miniet.diagnosis.doctor.ledger import Ledger
-from miniet.diagnosis.doctor.parts import Entry, Method
 from miniet.diagnosis.doctor.timeline import Point, Timeline
-from miniet.diagnosis.report.document import Block, Heading, Paragraph
-from miniet.diagnosis.report.html import page
-from miniet.diagnosis.report.html.flame import Flame, grown
-from miniet.diagnosis.report.html.memory import diff_page
-from miniet.diagnosis.report.html.page import Fold, KeyLine, Page, Track
-from miniet.diagnosis.report.palette import PART_OF
-from miniet.diagnosis.report.sheet import Column, Sheet
 from miniet.memory.compare import untraced_bytes
 from miniet.memory.components import Component
+from miniet.memory.parts import Entry, Method
 from miniet.memory.stacks import with_source
+from miniet.report.document import Block, Heading, Paragraph
+from miniet.report.html import page
+from miniet.report.html.flame import Flame, grown
+from miniet.report.html.flame_pages import diff_page
+from miniet.report.html.page import Fold, KeyLine, Page, Track
+from miniet.report.palette import PART_OF
+from miniet.report.sheet import Column, Sheet
 from miniet.trace.data.key_table import COLUMNS, NEW_KEYS, key_notes, signed_count
 from miniet.trace.data.marks import Mark
 from miniet.trace.data.peak import Peak

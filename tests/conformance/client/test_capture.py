@@ -8,10 +8,10 @@ import pytest
 
 from miniet.client import ClientError, EtcdClient
 from miniet.diagnosis.doctor.ledger import ledger_of
-from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.evidence import Evidence
 from miniet.memory.capture import Capture
 from miniet.memory.components import GoComponent
+from miniet.memory.parts import Part
 from miniet.pb import rpc_pb2
 from miniet.probe import etcd_process
 from miniet.probe.capture import read_capture, set_tracing

@@ -8,8 +8,8 @@ import pytest
 import miniet
 from miniet.client import ClientError
 from miniet.common.units import size
-from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.evidence import collect
+from miniet.memory.parts import Part
 from miniet.pb.rpc_pb2 import HashRequest, HashResponse
 from tests.integration.advice.cluster import Cluster
 from tests.integration.advice.full_backends import (

@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 import miniet
-from miniet.diagnosis.report import html
-from miniet.diagnosis.report.run import Chart, Mark, Series
-from tests.unit.diagnosis.report.records import run
+from miniet.report.chart import Chart, Mark, Series
+from tests.support.lab_pages import run_html
+from tests.support.report_records import run
 from tests.unit.tools.lab.records import capture, process, variant
 
 expect = pytest.importorskip("playwright.sync_api").expect
@@ -42,7 +42,7 @@ def test_report_shows_the_conclusion_the_peak_and_each_experiment_stage(page, tm
     ]
     result = replace(run(), variants=[replace(spiked, stages=stages)], charts=charts)
     path = tmp_path / "report.html"
-    path.write_text(html.render(result), "utf-8")
+    path.write_text(run_html(result), "utf-8")
     page.goto(path.as_uri())
 
     expect(page.locator(".bars")).to_have_text(f"{MARKUP}2.0 KiBb")

@@ -14,22 +14,22 @@ from miniet.cli.group import main
 from miniet.client import EtcdClient
 from miniet.common.units import MIB, size
 from miniet.diagnosis.doctor.ledger import Ledger
-from miniet.diagnosis.doctor.parts import Entry, Method, Part
 from miniet.diagnosis.doctor.timeline import Event, EventKind, Point, Timeline
 from miniet.diagnosis.evidence import series
 from miniet.diagnosis.evidence.merge import merge
 from miniet.diagnosis.evidence.model import History, Identity
-from miniet.diagnosis.report import html
-from miniet.diagnosis.report.cluster_page import MemberReport
-from miniet.diagnosis.report.html.diagnosis import diagnosis_page
-from miniet.diagnosis.report.html.writer import write_page
+from miniet.diagnosis.pages.cluster_page import MemberReport
+from miniet.diagnosis.pages.html_page import diagnosis_page
+from miniet.memory.parts import Entry, Method, Part
+from miniet.report.html.writer import write_page
 from tests.support.binaries import find_binary
+from tests.support.lab_pages import run_html
 from tests.support.member_series import Load, simulate
 from tests.support.real_etcd import RealEtcd
+from tests.support.report_records import run
 from tests.support.served import wait_until
 from tests.support.view import viewing
 from tests.unit.diagnosis.doctor.members import scraped
-from tests.unit.diagnosis.report.records import run
 
 expect = pytest.importorskip("playwright.sync_api").expect
 
@@ -163,7 +163,7 @@ def test_time_series_chart_is_readable_on_a_phone(page, show):
 def test_lab_report_shows_each_stage_and_variant(page, show, monkeypatch, has_plotly):
     if not has_plotly:
         monkeypatch.setitem(sys.modules, "plotly.offline", None)
-    show(html.render(run()))
+    show(run_html(run()))
     expect(page.locator("#chart")).to_be_visible(visible=has_plotly)
     warning = page.locator("#memory").get_by_text("pip install plotly")
     expect(warning).to_be_visible(visible=not has_plotly)

@@ -11,10 +11,10 @@ import pytest
 
 import miniet
 from miniet.client import SlowClient
-from miniet.diagnosis.report.html.flame import flame_json, grown
 from miniet.embedded.cluster.ports import free_ports
 from miniet.memory.components import Component
 from miniet.pb import rpc_pb2
+from miniet.report.html.flame import flame_json, grown
 from miniet.tools.demo.five_structures import KEYS, STRUCTURES, VALUE, new_server
 from miniet.tools.demo.screens import SCREENS
 from tests.support.served import eventually, wait_until

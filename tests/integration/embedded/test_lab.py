@@ -9,11 +9,11 @@ import pytest
 
 import miniet
 from miniet.client import EtcdClient
-from miniet.diagnosis.doctor.parts import Part
-from miniet.diagnosis.report.run import Run
-from miniet.diagnosis.report.series import Moment
+from miniet.memory.parts import Part
 from miniet.tools.lab import Lab, LabError, Options, Setup, run_scenario, target_of
 from miniet.tools.lab.machine import Need
+from miniet.tools.lab.output.moments import Moment
+from miniet.tools.lab.run import Run
 from miniet.tools.lab.runner import Findings
 from miniet.tools.lab.scenarios import (
     SCENARIOS,

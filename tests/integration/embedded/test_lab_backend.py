@@ -4,8 +4,8 @@ from itertools import chain
 
 import pytest
 
-from miniet.diagnosis.report.run import Variant
 from miniet.tools.lab.figures import stage_of
+from miniet.tools.lab.run import Variant
 from miniet.tools.lab.scenarios import backend
 from tests.support.lab_runs import MINIET, TARGETS, run
 from tests.support.preloading import can_preload

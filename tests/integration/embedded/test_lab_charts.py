@@ -7,11 +7,11 @@ from functools import cache
 import pytest
 
 from miniet.common.units import MIB
-from miniet.diagnosis.doctor.parts import Part
-from miniet.diagnosis.report import html, plot
-from miniet.diagnosis.report.series import captures_of, growth_above, moments
+from miniet.memory.parts import Part
 from miniet.tools.lab.figures import stage_of
+from miniet.tools.lab.output.moments import captures_of, growth_above, moments
 from miniet.tools.lab.scenarios import SCENARIOS
+from tests.support.lab_pages import run_drawings, run_html
 from tests.support.lab_runs import MINIET, run
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -32,9 +32,9 @@ def peak_bytes(variant):
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_highest_point_of_each_chart_is_the_measured_peak(name):
     result = experiment(name)
-    data = re.search(r'<script id="data".*?>(.*?)</script>', html.render(result))[1]
+    data = re.search(r'<script id="data".*?>(.*?)</script>', run_html(result))[1]
     tracks = json.loads(data)["tracks"]
-    panels = dict(plot.drawings(result))["resident"].axes
+    panels = run_drawings(result)["resident"].axes
     for variant, track, panel in zip(result.variants, tracks, panels, strict=True):
         growth = peak_bytes(variant) - captures_of(variant)[0].process.resident_bytes
         stacks = [point["growth"]["parts"].values() for point in track["points"]]

@@ -10,8 +10,8 @@ from click.testing import CliRunner, Result
 import miniet
 from miniet.cli.group import main
 from miniet.client import EtcdClient
-from miniet.diagnosis.report import data
 from miniet.embedded.cluster.ports import free_ports
+from miniet.tools.lab.run import FORMAT, Run
 from miniet.tools.lab.scenarios import SCENARIOS
 from tests.support.binaries import CACHE
 from tests.support.server_cluster import ServerCluster
@@ -60,7 +60,7 @@ def test_run_prints_the_verdict_and_leaves_a_report(
     assert (left / "report.html").read_text().startswith("<!DOCTYPE html>")
     assert list(left.glob("*.png"))
     assert {path.stat().st_mode & 0o777 for path in left.iterdir()} == {0o600}
-    run = data.load(left / "run.json")
+    run = FORMAT.load(Run, left / "run.json")
     assert run.scenario == "write-path"
     assert run.command == (
         f"miniet lab run write-path --target={server.endpoint} --scale=0.01 --yes"

@@ -13,10 +13,10 @@ from urllib.parse import urlsplit
 import pytest
 
 import miniet
-from miniet.diagnosis.doctor.parts import Part
 from miniet.memory import tracing
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
+from miniet.memory.parts import Part
 from tests.support.api_client import ApiClient
 from tests.support.nursery import ForkedServed
 from tests.support.proc import most_resident, needs_proc

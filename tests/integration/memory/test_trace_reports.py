@@ -10,9 +10,9 @@ import pytest
 
 import miniet
 from miniet.common.units import KIB, MIB, signed_size
-from miniet.diagnosis.report.growth import growth_sheets
 from miniet.memory import stacks
 from miniet.memory.compare import compare
+from miniet.report.growth import growth_sheets
 from miniet.trace.memory_trace import result_of
 from tests.support.proc import needs_proc
 

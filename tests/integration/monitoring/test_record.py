@@ -11,12 +11,12 @@ import miniet
 from miniet.cli.group import main
 from miniet.client import NO_CREDENTIALS, ClientError, EtcdClient
 from miniet.common.units import MIB, utc
-from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.evidence import EvidenceError, collect, series
 from miniet.diagnosis.evidence.history.query_range import CONTAINER_METRICS
 from miniet.diagnosis.evidence.history.recorder import MemberProbe, Recorder
 from miniet.diagnosis.evidence.history.recording import BYTES_MIN, RecordingFile
 from miniet.embedded.cluster.ports import free_ports
+from miniet.memory.parts import Part
 from miniet.probe.metrics import MetricSample
 from tests.support.member_series import DAY, HOUR, START_S, list_burst, simulate
 from tests.support.real_etcd import RealEtcd

@@ -8,11 +8,11 @@ import pytest
 import miniet
 from miniet.common.units import MIB, size, utc
 from miniet.diagnosis.doctor import period, trends
-from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.evidence import series
 from miniet.diagnosis.evidence.merge import merge
 from miniet.diagnosis.evidence.model import History, LogDigest, LogEvent, RequestGroup
-from miniet.diagnosis.report.doctor_page import verdict
+from miniet.diagnosis.pages.doctor_page import verdict
+from miniet.memory.parts import Part
 from miniet.probe.metrics import STARTED
 from tests.support.member_series import (
     HOUR,

@@ -8,8 +8,8 @@ from typing import Any
 from matplotlib import rc_context
 from matplotlib.figure import Figure
 
-from miniet.diagnosis.report.palette import COLOURS
-from miniet.diagnosis.report.series import Moment
+from miniet.report.palette import COLOURS
+from miniet.tools.lab.output.moments import Moment
 from tests.integration.soak.checks import MIB
 from tests.integration.soak.soak import Result
 

@@ -12,9 +12,10 @@ import pytest
 
 import miniet
 from miniet.diagnosis import evidence
-from miniet.diagnosis.report import data, html, plot
+from miniet.tools.lab.run import FORMAT, Run
 from tests.repository.compatibility.member import connect
 from tests.repository.compatibility.outputs import run, walk
+from tests.support.lab_pages import run_drawings, run_html
 
 RELEASES = Path(__file__).with_name("releases")
 WITH_CLUSTER = sorted({each.name for each in RELEASES.iterdir()} - {"7011879"})
@@ -92,7 +93,7 @@ def test_snapshot_file_yields_the_same_counts_as_the_saved_memory_capture(states
 def test_loading_a_capture_or_lab_run_preserves_every_value(states):
     loaded = {
         "capture.json": miniet.Capture.load("capture.json").to_json(),
-        "run.json": data.to_json(data.load("run.json")),
+        "run.json": FORMAT.to_json(FORMAT.load(Run, "run.json")),
     }
     for name, document in loaded.items():
         assert scalars(json.loads(Path(name).read_text())) <= scalars(document)
@@ -100,9 +101,9 @@ def test_loading_a_capture_or_lab_run_preserves_every_value(states):
 
 @pytest.mark.extended
 def test_saved_lab_results_can_be_rendered_as_html_and_plots(states):
-    saved = data.load("run.json")
-    assert saved.question in unescape(html.render(saved))
-    assert "resident" in dict(plot.drawings(saved))
+    saved = FORMAT.load(Run, "run.json")
+    assert saved.question in unescape(run_html(saved))
+    assert "resident" in run_drawings(saved)
 
 
 @pytest.mark.extended

@@ -6,9 +6,9 @@ from dataclasses import replace
 from miniet.common.units import MIB
 from miniet.diagnosis.doctor.diagnosis import diagnose
 from miniet.diagnosis.doctor.finding import Confidence
-from miniet.diagnosis.report import text
-from miniet.diagnosis.report.doctor_page import doctor_page
+from miniet.diagnosis.pages.doctor_page import doctor_page
 from miniet.memory.predict.limit import LEARNT_ENTRIES, Term
+from miniet.report import text
 
 WITHHELD = "No memory limit is advised"
 DEMAND = re.compile(r"limit (?:is|to) at least (\d+) MiB")

@@ -9,7 +9,7 @@ from click.testing import CliRunner, Result
 
 from miniet.cli.group import main
 from miniet.embedded.cluster.ports import free_ports
-from tests.unit.diagnosis.report import records
+from tests.support import report_records as records
 
 MIB = 1 << 20
 

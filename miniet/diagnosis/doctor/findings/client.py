@@ -12,12 +12,12 @@ from miniet.diagnosis.doctor.finding import (
     run,
     run_at_server,
 )
-from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.remedies import change_settings, lease_renewals
 from miniet.diagnosis.doctor.thresholds import FLOOR_BYTES, NAMES_SHOWN
 from miniet.diagnosis.doctor.usage import Usage, is_large, usage_of
 from miniet.memory.go_numbers import go_integer
 from miniet.memory.open_calls import call_remedy
+from miniet.memory.parts import Part
 from miniet.probe.traffic import LEASES_REVOKED
 
 _ALIKE_SHARE = 0.8

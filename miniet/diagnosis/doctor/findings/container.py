@@ -15,7 +15,6 @@ from miniet.diagnosis.doctor.finding import (
     by_hand,
 )
 from miniet.diagnosis.doctor.operations import BACKUP
-from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.thresholds import (
     CACHE_BYTES_MIN,
     CACHE_RATIO,
@@ -23,6 +22,7 @@ from miniet.diagnosis.doctor.thresholds import (
     PINNED_BYTES_MIN,
 )
 from miniet.diagnosis.doctor.usage import is_large
+from miniet.memory.parts import Part
 from miniet.memory.predict.calibration import SEGMENT_BYTES
 from miniet.memory.predict.limit import CACHE_BYTES, rounded_limit
 

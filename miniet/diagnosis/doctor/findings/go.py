@@ -5,10 +5,10 @@ from math import ceil
 from miniet.common.units import MIB, rough_size, size
 from miniet.diagnosis.doctor.case import Case, NotKnownError
 from miniet.diagnosis.doctor.finding import Confidence, Finding, Severity, by_hand
-from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.remedies import change_settings
 from miniet.diagnosis.doctor.thresholds import GOGC_MIN, LIMIT_SHARE
 from miniet.diagnosis.doctor.usage import is_large
+from miniet.memory.parts import Part
 from miniet.memory.predict.limit import CACHE_BYTES, STEP_BYTES
 
 _DEFAULT_GOGC = 100

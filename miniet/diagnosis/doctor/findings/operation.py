@@ -4,8 +4,8 @@ from dataclasses import replace
 
 from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.finding import Confidence, Finding, Severity, by_hand
+from miniet.diagnosis.doctor.ledger import rough_part
 from miniet.diagnosis.doctor.operations import Operation
-from miniet.diagnosis.doctor.parts import Part, rough_part
 from miniet.diagnosis.doctor.thresholds import RESIDENT_SHARE_MIN, SPIKE_BYTES_MIN
 from miniet.diagnosis.doctor.usage import (
     Usage,
@@ -14,6 +14,7 @@ from miniet.diagnosis.doctor.usage import (
     spike_bytes,
     usage_of,
 )
+from miniet.memory.parts import Part
 
 _ROOM_SHARE = 0.8
 """Below 1, because both the size of the values and the live heap are estimates."""

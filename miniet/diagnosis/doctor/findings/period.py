@@ -20,7 +20,6 @@ from miniet.diagnosis.doctor.findings.container import RAISE_LIMIT, highest_byte
 from miniet.diagnosis.doctor.findings.operation import operation_finding
 from miniet.diagnosis.doctor.findings.raft import raft_log
 from miniet.diagnosis.doctor.operations import OPERATIONS
-from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.period import ASK_WHY, Period
 from miniet.diagnosis.doctor.remedies import lease_renewals
 from miniet.diagnosis.doctor.thresholds import (
@@ -30,6 +29,7 @@ from miniet.diagnosis.doctor.thresholds import (
     RISE_BYTES_MIN,
     SOON_S,
 )
+from miniet.memory.parts import Part
 
 _CAUSES: dict[Part, tuple[str, str, Callable[[Case], Finding | None]]] = {
     Part.RAFT_LOG: ("raft-log", "writes in the raft log", raft_log),

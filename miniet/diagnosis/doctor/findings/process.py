@@ -3,9 +3,9 @@
 from miniet.common.units import counted, duration, rough_size, size
 from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.finding import Confidence, Finding, Severity, by_hand, run
+from miniet.diagnosis.doctor.ledger import rough_part
 from miniet.diagnosis.doctor.member_facts import DEFAULT_HEAP_FACTOR
 from miniet.diagnosis.doctor.operations import OPERATIONS
-from miniet.diagnosis.doctor.parts import Part, rough_part
 from miniet.diagnosis.doctor.remedies import change_settings, restart
 from miniet.diagnosis.doctor.thresholds import UNEXPLAINED_BYTES_MIN, UNEXPLAINED_SHARE
 from miniet.diagnosis.doctor.usage import (
@@ -16,6 +16,7 @@ from miniet.diagnosis.doctor.usage import (
     spike_bytes,
     usage_of,
 )
+from miniet.memory.parts import Part
 
 _SPIKE_CAUSES = {
     Part.INDEX: "rebuilding the keyIndex at startup",

@@ -13,7 +13,6 @@ from miniet.diagnosis.doctor.finding import (
     Step,
     by_hand,
 )
-from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.remedies import Change, apply, change_settings
 from miniet.diagnosis.doctor.setting_forms import can_configure, no_setting
 from miniet.diagnosis.doctor.thresholds import (
@@ -24,6 +23,7 @@ from miniet.diagnosis.doctor.thresholds import (
 )
 from miniet.diagnosis.doctor.usage import Usage, is_large, usage_of
 from miniet.diagnosis.evidence.entry_sizes import outlier_count
+from miniet.memory.parts import Part
 from miniet.memory.predict.limit import LEARNT_BYTES, LEARNT_ENTRIES
 from miniet.memory.predict.raft_log import (
     CATCH_UP,

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 
 from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.finding import Confidence, Finding, by_hand
-from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.usage import Usage, is_large, usage_of
+from miniet.memory.parts import Part
 
 _LEASE_ITEM_BYTES = 80
 """Heap for an item of the lease expiry queue, with its map entry."""

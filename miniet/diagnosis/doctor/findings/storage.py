@@ -12,7 +12,6 @@ from miniet.diagnosis.doctor.finding import (
     by_hand,
     run,
 )
-from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.pending_pages import pending_bytes
 from miniet.diagnosis.doctor.remedies import (
     Change,
@@ -35,6 +34,7 @@ from miniet.diagnosis.doctor.thresholds import (
     WASTE_SHARE,
 )
 from miniet.diagnosis.doctor.usage import Usage, is_large, usage_of
+from miniet.memory.parts import Part
 
 _REVISION_BYTES = 22
 """Heap per revision in the key index, including the spare capacity of its array."""

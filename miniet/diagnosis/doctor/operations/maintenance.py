@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from miniet.common.units import counted, size, utc
 from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.doctor.operations.model import Activity, Operation
-from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.thresholds import FLOOR_BYTES, RECENT_S
+from miniet.memory.parts import Part
 from miniet.memory.predict.limit import DEFRAGMENTED_COPIES
 
 

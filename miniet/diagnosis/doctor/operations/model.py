@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from miniet.diagnosis.doctor.facts import Facts
-from miniet.diagnosis.doctor.parts import Part
+from miniet.memory.parts import Part
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from miniet.common.units import MIB, counted, number, size
 from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.doctor.operations.model import Activity, Operation
-from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.thresholds import NOISE_BYTES
+from miniet.memory.parts import Part
 from miniet.probe.traffic import ALLOCATION_FACTOR
 
 _PAUSE_S = 60

@@ -6,7 +6,6 @@ from math import inf
 from miniet.common.units import MIB, counted, number, rough_size, size
 from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.doctor.operations.model import Activity, Operation
-from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.thresholds import (
     FAN_OUT_MIN,
     LARGE_MEAN_BYTES,
@@ -15,6 +14,7 @@ from miniet.diagnosis.doctor.thresholds import (
     STUCK_RANGES,
 )
 from miniet.diagnosis.evidence.model import RequestGroup
+from miniet.memory.parts import Part
 from miniet.memory.predict.calibration import READ_COPIES
 from miniet.probe.metrics import STARTED
 

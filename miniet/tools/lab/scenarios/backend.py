@@ -8,10 +8,11 @@ and the new file are resident; miniet writes the new file in small batches.
 from collections.abc import Iterator, Sequence
 
 from miniet.common.units import size
-from miniet.diagnosis.report.run import Chart, Series, Stage, Table, Variant
+from miniet.report.chart import Chart, Series
 from miniet.tools.lab.charts import bar_charts
 from miniet.tools.lab.figures import leaders, peak_growth, stage_of
 from miniet.tools.lab.machine import GIB, Need, stored_bytes
+from miniet.tools.lab.run import Stage, Table, Variant
 from miniet.tools.lab.runner import Findings, Lab
 from miniet.tools.lab.subject import Subject
 from miniet.tools.lab.tables import in_mib, table

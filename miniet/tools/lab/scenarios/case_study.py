@@ -11,9 +11,6 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import pairwise
 
 from miniet.common.units import MIB, counted, number, rough_size, size
-from miniet.diagnosis.report.document import Bar, BarChart, Document, Facts, Paragraph
-from miniet.diagnosis.report.labels import stage_label
-from miniet.diagnosis.report.run import Chart, Series, Stage, Table, Variant
 from miniet.memory.capture import Capture
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
@@ -21,6 +18,8 @@ from miniet.memory.predict import GoModel, profile_of
 from miniet.memory.predict.profiles import Profile
 from miniet.memory.predict.raft_log import LogLength, log_flags
 from miniet.releases import DEFAULT_RELEASE, release_of
+from miniet.report.chart import Chart, Series
+from miniet.report.document import Bar, BarChart, Document, Facts, Paragraph
 from miniet.tools.lab.charts import PREDICTED, bar_charts
 from miniet.tools.lab.figures import (
     byte_limit,
@@ -32,7 +31,9 @@ from miniet.tools.lab.figures import (
     snapshot_count,
     stage_of,
 )
+from miniet.tools.lab.labels import stage_label
 from miniet.tools.lab.machine import GIB, Need, stored_bytes
+from miniet.tools.lab.run import Stage, Table, Variant
 from miniet.tools.lab.runner import Findings, Lab
 from miniet.tools.lab.subject import Subject
 from miniet.tools.lab.tables import in_mib, table

@@ -9,9 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from miniet.common.units import MIB, size
-from miniet.diagnosis.report.labels import stage_label
-from miniet.diagnosis.report.run import Series, Stage, Variant
-from miniet.diagnosis.report.series import captures_of
+from miniet.report.chart import Series
 from miniet.tools.lab.charts import PREDICTED, bar_charts
 from miniet.tools.lab.figures import (
     counts_of,
@@ -20,7 +18,10 @@ from miniet.tools.lab.figures import (
     peak_growth,
     stage_of,
 )
+from miniet.tools.lab.labels import stage_label
 from miniet.tools.lab.machine import GIB, Need, stored_bytes
+from miniet.tools.lab.output.moments import captures_of
+from miniet.tools.lab.run import Stage, Variant
 from miniet.tools.lab.runner import Findings, Lab
 from miniet.tools.lab.subject import Subject
 from miniet.tools.lab.tables import in_mib, table

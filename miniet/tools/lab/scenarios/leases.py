@@ -7,12 +7,13 @@ maps until a restart.
 from collections.abc import Sequence
 
 from miniet.common.units import counted
-from miniet.diagnosis.report.run import Chart, Table, Variant
 from miniet.memory.components import Component
+from miniet.report.chart import Chart
 from miniet.tools.lab.charts import cost_charts
 from miniet.tools.lab.costs import Cost, cost_columns, cost_of, method_of
 from miniet.tools.lab.figures import counts_of, leaders
 from miniet.tools.lab.machine import GIB, Need, stored_bytes
+from miniet.tools.lab.run import Table, Variant
 from miniet.tools.lab.runner import Findings, Lab
 from miniet.tools.lab.subject import Subject
 from miniet.tools.lab.tables import table

@@ -12,11 +12,10 @@ from itertools import pairwise
 from operator import attrgetter
 
 from miniet.common.units import KIB, number, size
-from miniet.diagnosis.report.run import Chart, Series, Table, Variant
-from miniet.diagnosis.report.series import captures_of
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.releases import CATCHUP_ENTRIES, release_of
+from miniet.report.chart import Chart, Series
 from miniet.tools.lab.charts import PREDICTED, bar_charts
 from miniet.tools.lab.costs import Cost, cost_columns, cost_of, method_of
 from miniet.tools.lab.figures import (
@@ -26,6 +25,8 @@ from miniet.tools.lab.figures import (
     snapshot_period,
 )
 from miniet.tools.lab.machine import GIB, Need, stored_bytes
+from miniet.tools.lab.output.moments import captures_of
+from miniet.tools.lab.run import Table, Variant
 from miniet.tools.lab.runner import Findings, Lab
 from miniet.tools.lab.sawtooth import entries_written, put_across_snapshots
 from miniet.tools.lab.tables import table

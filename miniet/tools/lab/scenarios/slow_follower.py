@@ -13,10 +13,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from miniet.common.units import KIB, number, size
-from miniet.diagnosis.report.run import Chart, Mark, Series, Table, Variant
-from miniet.diagnosis.report.series import captures_of
 from miniet.memory.capture import Capture
 from miniet.releases import CATCHUP_ENTRIES, SNAPSHOT_HOLD_S
+from miniet.report.chart import Chart, Mark, Series
 from miniet.tools.lab.charts import bar_charts
 from miniet.tools.lab.errors import LabError
 from miniet.tools.lab.figures import (
@@ -29,6 +28,8 @@ from miniet.tools.lab.figures import (
     stage_of,
 )
 from miniet.tools.lab.machine import GIB, Need
+from miniet.tools.lab.output.moments import captures_of
+from miniet.tools.lab.run import Table, Variant
 from miniet.tools.lab.runner import Findings, Lab
 from miniet.tools.lab.sawtooth import entries_written, put_across_snapshots
 from miniet.tools.lab.subject import Subject

@@ -7,13 +7,14 @@ until it must grow.
 
 from collections.abc import Iterator, Sequence
 
-from miniet.diagnosis.report.labels import stage_label
-from miniet.diagnosis.report.run import Chart, Table, Variant
 from miniet.memory.components import Component
+from miniet.report.chart import Chart
 from miniet.tools.lab.charts import cost_charts
 from miniet.tools.lab.costs import Cost, cost_columns, cost_of, method_of
 from miniet.tools.lab.figures import counts_of, has_stage, leaders
+from miniet.tools.lab.labels import stage_label
 from miniet.tools.lab.machine import GIB, Need, stored_bytes
+from miniet.tools.lab.run import Table, Variant
 from miniet.tools.lab.runner import Findings, Lab
 from miniet.tools.lab.subject import Subject
 from miniet.tools.lab.tables import table

@@ -9,16 +9,17 @@ from itertools import pairwise
 
 from miniet.client import WatchStream, watcher_of
 from miniet.common.units import counted, number, size
-from miniet.diagnosis.report.run import Chart, Series, Stage, Variant
 from miniet.memory.components import COUNTERPARTS, Component
 from miniet.memory.predict import profile_of
 from miniet.memory.predict.process import stacks
 from miniet.releases import release_of
+from miniet.report.chart import Chart, Series
 from miniet.tools.lab.charts import bar_charts, cost_charts
 from miniet.tools.lab.costs import Cost, cost_columns, method_of
 from miniet.tools.lab.figures import counts_of, leaders, peak_growth, stage_of
 from miniet.tools.lab.fit import Fit, fit
 from miniet.tools.lab.machine import GIB, Need, stored_bytes
+from miniet.tools.lab.run import Stage, Variant
 from miniet.tools.lab.runner import Findings, Lab
 from miniet.tools.lab.subject import Subject
 from miniet.tools.lab.tables import table

@@ -7,14 +7,15 @@ in Go. Then it deletes, compacts and defragments.
 from collections.abc import Callable, Sequence
 
 from miniet.common.units import KIB, counted, size
-from miniet.diagnosis.report.labels import stage_label
-from miniet.diagnosis.report.run import Chart, Series, Table, Variant
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
+from miniet.report.chart import Chart, Series
 from miniet.tools.lab.charts import bar_charts, cost_charts
 from miniet.tools.lab.costs import Cost, cost_columns, cost_of, method_of
 from miniet.tools.lab.figures import counts_of, leaders, log_source, stage_of
+from miniet.tools.lab.labels import stage_label
 from miniet.tools.lab.machine import GIB, Need, stored_bytes
+from miniet.tools.lab.run import Table, Variant
 from miniet.tools.lab.runner import Findings, Lab
 from miniet.tools.lab.tables import table
 from miniet.tools.lab.target import Setup

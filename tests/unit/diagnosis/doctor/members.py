@@ -17,12 +17,12 @@ from miniet.diagnosis.evidence.model import (
     WalFacts,
     WalWrites,
 )
-from miniet.diagnosis.report import text
-from miniet.diagnosis.report.doctor_page import doctor_page
+from miniet.diagnosis.pages.doctor_page import doctor_page
 from miniet.memory.predict.raft_log import CATCH_UP, SNAPSHOT_COUNT
 from miniet.probe.flags import Form
 from miniet.probe.heap_profile import HeapProfile, HeapStack
 from miniet.releases import CATCHUP_ENTRIES, release_of
+from miniet.report import text
 
 MVCC = "etcd_debugging_mvcc_"
 STARTED_S = 1_740_000_000

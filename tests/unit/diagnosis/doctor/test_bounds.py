@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 import miniet
 from miniet.common.units import MIB, parse_size
 from miniet.diagnosis.doctor.facts import Facts
-from miniet.diagnosis.doctor.parts import Method, Part
 from miniet.diagnosis.evidence.model import Cgroup, ProcessFacts, RequestGroup
+from miniet.memory.parts import Method, Part
 from miniet.probe.heap_profile import HeapProfile, HeapStack
 from miniet.releases import MAX_REQUEST_BYTES
 from tests.unit.diagnosis.doctor.members import (

@@ -9,15 +9,15 @@ from hypothesis import strategies as st
 
 import miniet
 from miniet.common.units import MIB
-from miniet.diagnosis.doctor.parts import Method, Part
 from miniet.diagnosis.evidence import EvidenceError, collect
 from miniet.diagnosis.evidence.key_sizes import KeyTally
 from miniet.diagnosis.evidence.model import Cgroup, LogDigest, LogEvent, ProcessFacts
-from miniet.diagnosis.report import text
-from miniet.diagnosis.report.doctor_page import doctor_page
+from miniet.diagnosis.pages.doctor_page import doctor_page
+from miniet.memory.parts import Method, Part
 from miniet.memory.prefix_table import PrefixRow, PrefixTable
 from miniet.memory.prefixes import PrefixCounts
 from miniet.probe.traffic import FROM_WAL
+from miniet.report import text
 from tests.unit.diagnosis.doctor.members import (
     on_host,
     page,

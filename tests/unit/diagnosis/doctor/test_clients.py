@@ -4,7 +4,7 @@ import pytest
 
 import miniet
 from miniet.common.units import MIB
-from miniet.diagnosis.doctor.parts import Part
+from miniet.memory.parts import Part
 from tests.unit.diagnosis.doctor.members import (
     causes,
     first,

@@ -13,11 +13,11 @@ from miniet.diagnosis.evidence.model import (
     KeySize,
     ProcessFacts,
 )
-from miniet.diagnosis.report.cluster_page import MemberReport
-from miniet.diagnosis.report.html.diagnosis import diagnosis_page
-from miniet.diagnosis.report.html.writer import write_page
+from miniet.diagnosis.pages.cluster_page import MemberReport
+from miniet.diagnosis.pages.html_page import diagnosis_page
 from miniet.memory.prefix_table import PrefixTable
 from miniet.memory.prefixes import PrefixCounts
+from miniet.report.html.writer import write_page
 from tests.unit.diagnosis.doctor.members import (
     causes,
     configured,

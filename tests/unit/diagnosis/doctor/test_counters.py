@@ -5,9 +5,9 @@ import pytest
 import miniet
 from miniet.common.units import MIB
 from miniet.diagnosis.doctor.facts import Facts
-from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.evidence.series import kept_name
 from miniet.memory.open_calls import call_remedy
+from miniet.memory.parts import Part
 from tests.unit.diagnosis.doctor.members import causes, page, scraped
 
 LEADERS = "etcd_server_leader_changes_seen_total"

@@ -9,9 +9,9 @@ import miniet
 from miniet.diagnosis.evidence import Evidence, collect_members
 from miniet.diagnosis.evidence.model import Identity, MemberStatus
 from miniet.diagnosis.evidence.peers import with_revisions
-from miniet.diagnosis.report.cluster_page import MemberReport, group_findings
+from miniet.diagnosis.pages.cluster_page import MemberReport, group_findings
 from miniet.memory.health import Alarm, Member, RevisionSample
-from tests.unit.diagnosis.report.ill_members import (
+from tests.unit.diagnosis.pages.ill_members import (
     IDLE,
     ROWS,
     THREE_AWAY,

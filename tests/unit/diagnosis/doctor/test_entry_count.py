@@ -10,8 +10,8 @@ from miniet.common.units import MIB
 from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.evidence.entry_sizes import sustained_entry_bytes
 from miniet.diagnosis.evidence.model import LogDigest, LogEvent, WalFacts
-from miniet.diagnosis.report.cluster_page import MemberReport, cluster_page
-from miniet.diagnosis.report.text import write
+from miniet.diagnosis.pages.cluster_page import MemberReport, cluster_page
+from miniet.report.text import write
 from tests.support.ablation.rules import DEMAND
 from tests.unit.diagnosis.doctor.members import (
     STARTED_S,

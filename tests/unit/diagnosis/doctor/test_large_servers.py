@@ -7,7 +7,7 @@ import pytest
 import miniet
 from miniet.common.units import MIB
 from miniet.diagnosis.doctor.facts import Facts
-from miniet.diagnosis.report.doctor_page import one_limit
+from miniet.diagnosis.pages.doctor_page import one_limit
 from miniet.probe.heap_profile import HeapProfile, HeapStack, parse_text
 from tests.unit.diagnosis.doctor.members import (
     causes,

@@ -12,9 +12,9 @@ import miniet
 from miniet.cli.predict import _Captured
 from miniet.common.units import MIB
 from miniet.diagnosis.doctor.ledger import ledger_of
-from miniet.diagnosis.doctor.parts import Part
-from miniet.diagnosis.report import text
-from miniet.diagnosis.report.doctor_page import doctor_page
+from miniet.diagnosis.pages.doctor_page import doctor_page
+from miniet.memory.parts import Part
+from miniet.report import text
 from tests.support.samples import SAMPLES, needs_samples
 from tests.unit.diagnosis.doctor.members import (
     METRICS,

@@ -9,9 +9,9 @@ import miniet
 from miniet.common.units import MIB
 from miniet.diagnosis.evidence.model import MemberStatus, WalFacts
 from miniet.diagnosis.evidence.series import ALARM, ALARMS
-from miniet.diagnosis.report.cluster_page import MemberReport, cluster_page
-from miniet.diagnosis.report.text import write
+from miniet.diagnosis.pages.cluster_page import MemberReport, cluster_page
 from miniet.diagnosis.view.form import submit
+from miniet.report.text import write
 from tests.support.ablation.members import Member
 from tests.support.ablation.rules import DEMAND, WITHHELD, violations
 from tests.unit.diagnosis.doctor.members import configured, on_host, page, read, scraped

@@ -8,12 +8,12 @@ import miniet
 from miniet.common.units import MIB
 from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.evidence.disk.stored import read_wal
-from miniet.diagnosis.report.cluster_page import MemberReport, cluster_page
-from miniet.diagnosis.report.text import write
+from miniet.diagnosis.pages.cluster_page import MemberReport, cluster_page
 from miniet.memory.predict.limit import Term
 from miniet.pb.etcdserver_pb2 import Request
 from miniet.pb.raft_pb2 import ConfChange
 from miniet.raft import Entry, EntryType
+from miniet.report.text import write
 from tests.unit.diagnosis.doctor.members import (
     on_host,
     page,

@@ -9,10 +9,10 @@ import miniet
 from miniet.common.units import MIB
 from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.doctor.finding import Severity
-from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.evidence.key_sizes import KeyTally
 from miniet.diagnosis.evidence.model import RequestGroup
 from miniet.memory.health import Health, Member
+from miniet.memory.parts import Part
 from miniet.memory.prefix_table import PrefixRow, PrefixTable
 from miniet.memory.prefixes import PrefixCounts
 from miniet.probe.heap_profile import HeapProfile, HeapStack

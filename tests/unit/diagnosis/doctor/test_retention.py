@@ -10,9 +10,9 @@ import miniet
 from miniet.common.units import MIB, parse_seconds
 from miniet.diagnosis.evidence.key_sizes import KeyTally
 from miniet.diagnosis.evidence.model import Identity
-from miniet.diagnosis.report import text
-from miniet.diagnosis.report.cluster_page import MemberReport, cluster_page
-from miniet.diagnosis.report.doctor_page import doctor_page
+from miniet.diagnosis.pages.cluster_page import MemberReport, cluster_page
+from miniet.diagnosis.pages.doctor_page import doctor_page
+from miniet.report import text
 from tests.unit.diagnosis.doctor.members import (
     configured,
     first,

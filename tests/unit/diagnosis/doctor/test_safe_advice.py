@@ -26,8 +26,8 @@ from tests.unit.diagnosis.doctor.members import (
     scraped,
     with_default_flags,
 )
-from tests.unit.diagnosis.report import ill_members
-from tests.unit.diagnosis.report.ill_members import IDLE, capture
+from tests.unit.diagnosis.pages import ill_members
+from tests.unit.diagnosis.pages.ill_members import IDLE, capture
 
 LARGE_WRITES = {"live": 520, "put_bytes": 500 * MIB}
 HISTORY = {"db": 300, "puts": 300_000, "put_bytes": 230 * MIB}

@@ -13,12 +13,12 @@ from miniet.diagnosis.doctor.finding import by_hand
 from miniet.diagnosis.doctor.step_memory import with_precondition
 from miniet.diagnosis.doctor.what_if import present_scenario, what_if
 from miniet.diagnosis.evidence.model import KeyFacts, RecordSizes
-from miniet.diagnosis.report.cluster_page import MemberReport, cluster_page
-from miniet.diagnosis.report.doctor_page import one_limit
-from miniet.diagnosis.report.text import write
+from miniet.diagnosis.pages.cluster_page import MemberReport, cluster_page
+from miniet.diagnosis.pages.doctor_page import one_limit
 from miniet.memory.predict.limit import Situation
 from miniet.memory.prefix_table import PrefixRow, PrefixTable
 from miniet.memory.prefixes import PrefixCounts
+from miniet.report.text import write
 from tests.unit.diagnosis.doctor.members import (
     configured,
     on_host,

@@ -7,8 +7,8 @@ import pytest
 
 from miniet.common.units import MIB
 from miniet.diagnosis.evidence.model import Identity
-from miniet.diagnosis.report.html.writer import page_update
 from miniet.diagnosis.view.monitor import GRACE_S
+from miniet.report.html.writer import page_update
 from tests.unit.diagnosis.doctor.members import scraped
 from tests.unit.diagnosis.view.watched import Watched, member
 

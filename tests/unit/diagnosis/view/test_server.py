@@ -8,7 +8,7 @@ from click.testing import CliRunner
 
 import miniet
 from miniet.cli.group import main
-from miniet.diagnosis.report.cluster_page import MemberReport
+from miniet.diagnosis.pages.cluster_page import MemberReport
 from miniet.diagnosis.view.monitor import Reading
 from miniet.diagnosis.view.server import ViewServer
 from tests.support.view import get_json

@@ -12,11 +12,11 @@ from miniet.diagnosis.evidence.model import (
     MemberStatus,
     Origin,
 )
-from miniet.diagnosis.report.html.diagnosis import diagnosis_page
+from miniet.diagnosis.pages.html_page import diagnosis_page
 from miniet.diagnosis.view.monitor import Monitor
 from miniet.memory.health import Health, Member
+from tests.support.report_records import prefix_table
 from tests.unit.diagnosis.doctor.members import on_host, scraped
-from tests.unit.diagnosis.report.records import prefix_table
 
 KEYS = KeyFacts(
     live_bytes=MIB,

@@ -4,12 +4,12 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from miniet.diagnosis.report.run import Stage, Variant
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
 from miniet.memory.go_memory import GoMemory
 from miniet.memory.predict import GoModel, profile_of
 from miniet.memory.process import ProcessMemory
+from miniet.tools.lab.run import Stage, Variant
 
 MIB = 1 << 20
 

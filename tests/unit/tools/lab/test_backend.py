@@ -2,8 +2,8 @@
 
 from dataclasses import replace
 
-from miniet.diagnosis.report.run import Variant
 from miniet.memory.process import ProcessMemory
+from miniet.tools.lab.run import Variant
 from miniet.tools.lab.scenarios import backend
 from tests.unit.tools.lab.records import MIB, capture, column, variant
 

@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from miniet.diagnosis.report.run import Variant
-from miniet.diagnosis.report.text import write
+from miniet.report.text import write
+from miniet.tools.lab.run import Variant
 from miniet.tools.lab.scenarios import case_study
 from tests.unit.tools.lab.records import (
     MIB,

@@ -2,10 +2,10 @@
 
 from dataclasses import replace
 
-from miniet.diagnosis.report.run import Variant
 from miniet.memory.capture import Capture
 from miniet.memory.components import Component
 from miniet.tools.lab.costs import cost_of
+from miniet.tools.lab.run import Variant
 from miniet.tools.lab.scenarios import leases
 from tests.unit.tools.lab.records import capture, column, variant
 from tests.unit.tools.lab.test_costs import traced

@@ -5,10 +5,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from miniet.diagnosis.report.run import Variant
 from miniet.memory.components import Component
 from miniet.tools.lab.costs import cost_of
 from miniet.tools.lab.record import Record
+from miniet.tools.lab.run import Variant
 from miniet.tools.lab.scenarios import case_study
 from tests.unit.tools.lab.records import MIB, capture, live_heap, process
 

@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from dataclasses import replace
 
-from miniet.diagnosis.report.run import Variant
 from miniet.memory.capture import Capture
+from miniet.tools.lab.run import Variant
 from miniet.tools.lab.scenarios import raft_log
 from tests.unit.tools.lab.records import capture, column, live_heap, variant
 

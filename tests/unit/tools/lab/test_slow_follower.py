@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from miniet.diagnosis.report.run import Stage, Variant
+from miniet.tools.lab.run import Stage, Variant
 from miniet.tools.lab.scenarios import slow_follower
 from tests.unit.tools.lab.records import MIB, capture, live_heap, process, variant
 

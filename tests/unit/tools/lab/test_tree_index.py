@@ -3,9 +3,9 @@
 from dataclasses import replace
 from typing import Any
 
-from miniet.diagnosis.report.run import Variant
 from miniet.memory.capture import Capture
 from miniet.memory.go_memory import GoMemory
+from miniet.tools.lab.run import Variant
 from miniet.tools.lab.scenarios import tree_index
 from miniet.tools.lab.scenarios.tree_index import HISTORY, MORE, ONE_MORE, REVISIONS
 from tests.unit.tools.lab.records import capture, column, live_heap, variant

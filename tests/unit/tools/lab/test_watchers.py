@@ -3,8 +3,8 @@
 from dataclasses import replace
 from typing import Any
 
-from miniet.diagnosis.report.run import Variant
 from miniet.memory.capture import Capture
+from miniet.tools.lab.run import Variant
 from miniet.tools.lab.scenarios import watchers
 from miniet.tools.lab.scenarios.watchers import BACKLOG, IDLE, TRACED
 from tests.unit.tools.lab.records import (

@@ -3,9 +3,9 @@
 from dataclasses import replace
 from typing import Any
 
-from miniet.diagnosis.report.run import Variant
 from miniet.memory.components import Component
 from miniet.memory.traced import Traced
+from miniet.tools.lab.run import Variant
 from miniet.tools.lab.scenarios import write_path
 from tests.unit.tools.lab.records import capture, column, live_heap, variant
 

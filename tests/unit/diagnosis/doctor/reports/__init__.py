@@ -12,8 +12,8 @@ from pathlib import Path
 
 import miniet
 from miniet.diagnosis.evidence import Evidence
-from miniet.diagnosis.report import text
-from miniet.diagnosis.report.doctor_page import doctor_page
+from miniet.diagnosis.pages.doctor_page import doctor_page
+from miniet.report import text
 from tests.unit.diagnosis.doctor.reports.loads import LOADS
 
 FOLDER = Path(__file__).parent

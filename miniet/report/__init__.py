@@ -1,0 +1,16 @@
+"""Draws what it is given, as text, as an HTML page or as a PNG.
+
+    Document ──► text          80 columns
+        └──────► html ◄── Page ◄── Track, Chart, Flame
+                                     └──► plot    PNG
+
+    document, sheet   a title with blocks, and a table of formatted cells
+    series            memory over time, as stacked layers
+    chart             named values, as bars or lines
+    palette           the colour of each layer
+    growth, labels    the tables that compare two captures
+    local             serves a page on loopback, closed to other users and web sites
+
+This package measures nothing and keeps no state. The trace, the doctor and each tool
+build their own documents and pages from these parts.
+"""
