@@ -45,7 +45,7 @@ html_option = click.option(
 
 def save_report(page: "Page", path: Path) -> None:
     """Write the page and print its path; on an error, exit with status 2."""
-    # Imported here: the HTML writer loads the doctor, which would slow every startup.
+    # Imported here: most commands write no page.
     from miniet.report.html.writer import chart_warning, write_page
 
     try:

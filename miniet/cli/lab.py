@@ -22,6 +22,7 @@ from miniet.cli.types import Duration
 from miniet.client import NO_CREDENTIALS
 from miniet.common.commands import join
 from miniet.common.terminal import escape
+from miniet.diagnosis.pages.ledger import split_capture
 from miniet.errors import MinietError
 from miniet.releases import ARTICLE_RELEASE
 from miniet.report import plot, text
@@ -210,7 +211,7 @@ def run_one(
             run = run_scenario(scenario, replace(options, progress=progress))
         click.echo(err=True)
         if verbose:
-            click.echo(text.write(run_page(run)))
+            click.echo(text.write(run_page(run, split_capture)))
         click.echo(text.write(summary_page(run)), nl=False)
         _write_report(run, directory)
     except (MinietError, OSError) as error:
@@ -234,8 +235,8 @@ def _write_report(run: Run, directory: Path) -> None:
     """Write the files of the report, and print where they are."""
     FORMAT.save(run, directory / "run.json")
     with suppress(plot.PlotsMissingError):  # the HTML report has the same charts
-        plots.save(run, directory)
-    save_report(lab_page(run), directory / "report.html")
+        plots.save(run, split_capture, directory)
+    save_report(lab_page(run, split_capture), directory / "report.html")
 
 
 def _ask(scenario: Scenario, endpoint: str) -> None:

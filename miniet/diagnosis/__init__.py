@@ -2,7 +2,7 @@
 
     evidence  collects facts from endpoints, hosts, logs and files
     doctor    splits RSS into a ledger, and derives findings and remedies
-    report    renders results as text and HTML, also for the trace and the tools
+    pages     presents the result as text and HTML
     view      serves a live page of a member
 
 Each package imports only from those above it in this list. Diagnosis is read-only.

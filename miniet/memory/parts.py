@@ -1,4 +1,4 @@
-"""The parts into which the ledger splits a member's memory."""
+"""The parts into which a member's RSS is split, and how a part's size is known."""
 
 from dataclasses import dataclass
 from enum import StrEnum

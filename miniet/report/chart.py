@@ -22,7 +22,7 @@ class Series:
     """For a line, the position of each value on the horizontal axis."""
     is_predicted: bool = False
     part: str = ""
-    """The ledger part whose colour the series uses, such as `raft-log`."""
+    """The `Part` whose colour the series uses, such as `raft-log`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +35,7 @@ class Mark:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Chart:
-    """A chart of a lab run's result: bars if it has categories, otherwise lines."""
+    """A chart: bars if it has categories, otherwise lines."""
 
     title: str
     series: tuple[Series, ...]

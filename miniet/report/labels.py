@@ -1,4 +1,4 @@
-"""Readable names for fields and stages, whose names in JSON must not change."""
+"""Readable names for a capture, its time, and its fields."""
 
 from datetime import UTC, datetime
 

@@ -1,7 +1,21 @@
-"""The colour of each part of the ledger, in the HTML report and in PNG plots."""
+"""The colour of each part of RSS and each component, on pages and in PNG plots."""
+
+from dataclasses import dataclass
 
 from miniet.memory.components import Component
 from miniet.memory.parts import Part
+
+
+@dataclass(frozen=True, slots=True)
+class Layer:
+    """A band of a stacked chart."""
+
+    name: str
+    label: str
+    colour: str
+    is_live: bool = True
+    """False for overhead, such as garbage."""
+
 
 COLOURS = {
     Part.RAFT_LOG: "#D55E00",
@@ -35,21 +49,29 @@ The seven most common live parts use the colour-blind-safe palette of Okabe and 
 Overhead uses muted tones that differ in lightness.
 """
 
-PART_OF = {
-    Component.RAFT: Part.RAFT_LOG,
-    Component.MVCC: Part.INDEX,
-    Component.BACKEND: Part.SLOW_PEER,
-    Component.LEASE: Part.LEASES,
-    Component.WATCH: Part.WATCHERS,
-    Component.WAL: Part.BUFFERS,
-    Component.ENGINE: Part.V2_STORE,
-    Component.SERVER: Part.CONNECTIONS,
+PARTS = {
+    part: Layer(part, part.label, colour, part.is_live)
+    for part, colour in COLOURS.items()
 }
-"""The ledger part whose colour each component uses."""
+"""The layers of a process's RSS, in stacking order."""
+COMPONENTS = {
+    component: Layer(component, component.label, COLOURS[part])
+    for component, part in (
+        (Component.RAFT, Part.RAFT_LOG),
+        (Component.MVCC, Part.INDEX),
+        (Component.LEASE, Part.LEASES),
+        (Component.WATCH, Part.WATCHERS),
+        (Component.SERVER, Part.CONNECTIONS),
+        (Component.BACKEND, Part.SLOW_PEER),
+        (Component.ENGINE, Part.V2_STORE),
+        (Component.WAL, Part.BUFFERS),
+    )
+}
+"""The layers of miniet's Python heap, in stacking order."""
 
 LINE_STYLES = {
     "backend size": ("#737F91", "solid"),
     "backend size in use": ("#E0529F", "dash"),
     "mapped backend": (COLOURS[Part.MAPPED_FILE], "area"),
 }
-"""The colour and line style of the backend's three sizes in a trace."""
+"""The colour and line style of the backend's three sizes."""

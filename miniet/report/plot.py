@@ -1,29 +1,30 @@
-"""PNG plots of a lab run: its answer, RSS, prediction and growth.
+"""Draw tracks and charts as PNG plots.
 
 matplotlib is an optional extra and is imported when a plot is made.
 """
 
-from __future__ import annotations
-
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from contextlib import AbstractContextManager
 from textwrap import fill
-from typing import TYPE_CHECKING, Any
+from typing import IO, TYPE_CHECKING, Any
 
 from miniet.common.units import KIB, MIB
 from miniet.errors import MinietError
 from miniet.report.chart import BYTES, Chart, series_colours
+from miniet.report.palette import Layer
+from miniet.report.series import Track
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
     from matplotlib.figure import Figure as Canvas
 
 _WIDTH_IN = 8.0
-DPI = 150  # 1,200 pixels wide, so a plot stays sharp when shown at 800
+_DPI = 150  # 1,200 pixels wide, so a plot stays sharp when shown at 800
 VISIBLE = 0.005
 """Smallest part to draw and to name in the legend, as a share of the largest total."""
 _CHARACTER = 0.0098
 """Width of a character in a stage's name, as a share of the panel's width."""
-STYLE: Any = {
+_STYLE: Any = {
     "font.size": 10,
     "axes.spines.top": False,
     "axes.spines.right": False,
@@ -42,8 +43,47 @@ class PlotsMissingError(MinietError):
         super().__init__("plots need matplotlib: pip install matplotlib")
 
 
-def _lesson(charts: Sequence[Chart]) -> Canvas:
-    """Draw a lab run's main charts, as at the top of its HTML report, in a column."""
+def style() -> AbstractContextManager[None]:
+    """Return the context in which to draw, or raise `PlotsMissingError`."""
+    try:
+        from matplotlib import rc_context
+    except ImportError as error:
+        raise PlotsMissingError from error
+    return rc_context(_STYLE)
+
+
+def save_png(canvas: Canvas, file: IO[bytes]) -> None:
+    """Write a figure with a white background."""
+    canvas.savefig(file, dpi=_DPI, facecolor="white", metadata={"Software": None})
+
+
+def draw_stack(panel: Axes, track: Track, layers: Iterable[Layer]) -> list[Layer]:
+    """Stack a track's layers in this order, and return those large enough to see."""
+    stacks = [point.drawn for point in track.points]
+    sizes = {layer: [stack.size(layer) for stack in stacks] for layer in layers}
+    times = [point.time_s for point in track.points]
+    panel.stackplot(
+        times,
+        *([size / MIB for size in row] for row in sizes.values()),
+        colors=[layer.colour for layer in sizes],
+        linewidth=0,
+    )
+    panel.set_xlim(times[0], times[-1] or 1)
+    visible = VISIBLE * max(stack.total_bytes for stack in stacks)
+    return [layer for layer, row in sizes.items() if max(row) > visible]
+
+
+def legend(canvas: Canvas, entries: Iterable[tuple[str, str]], *panels: Axes) -> None:
+    """Add a legend of (colour, label) pairs, followed by the curves of `panels`."""
+    from matplotlib.patches import Patch
+
+    patches = [Patch(facecolor=colour, label=label) for colour, label in entries]
+    curves = [each for panel in panels for each in panel.get_legend_handles_labels()[0]]
+    canvas.legend(handles=[*patches, *curves], loc="outside lower center", ncols=4)
+
+
+def draw_charts(charts: Sequence[Chart]) -> Canvas:
+    """Draw charts in a column."""
     heights_in = [
         1.0 + 0.2 * len(chart.categories) * len(chart.series)
         if chart.categories
@@ -107,8 +147,8 @@ def _draw_lines(panel: Axes, chart: Chart) -> None:
         place = panel.get_xaxis_transform()
         panel.text(mark.position, 1.01, mark.text, transform=place, fontsize=8.5)
     panel.set(xlabel=chart.axis, ylabel=unit, xlim=(0, None), ylim=(0, None))
-    panel.xaxis.set_major_formatter(_thousands)
-    panel.yaxis.set_major_formatter(_thousands)
+    panel.xaxis.set_major_formatter(thousands)
+    panel.yaxis.set_major_formatter(thousands)
 
 
 def mark_stages(panel: Axes, stages: Sequence[tuple[float, str]]) -> int:
@@ -148,7 +188,8 @@ def mark_stages(panel: Axes, stages: Sequence[tuple[float, str]]) -> int:
     return len(taken)
 
 
-def _thousands(value: float, _: float | None) -> str:
+def thousands(value: float, _: float | None) -> str:
+    """Format the label of a tick."""
     return f"{value:,.4g}" if value < 1000 else f"{value:,.0f}"
 
 

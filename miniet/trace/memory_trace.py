@@ -190,7 +190,7 @@ class MemoryTrace:
 
         text = f"<pre>{escape(repr(self))}</pre>"
         try:
-            png = b64encode(trace_png(result_of(self).samples)).decode()
+            png = b64encode(trace_png(result_of(self))).decode()
         except plot.PlotsMissingError as error:
             return f"{text}<p>{escape(str(error))}</p>"
         about = "Memory by component over time"

@@ -11,7 +11,6 @@ from miniet.memory.predict.raft_log import LogLength
 from miniet.releases import release_of
 from miniet.report.document import Block, Document, Paragraph
 from miniet.report.sheet import Column, Scale, Sheet
-from miniet.tools.lab.labels import stage_label
 
 SMALL_SHARE = 0.01
 """Components below this share of the live heap at every stage are shown as "other"."""
@@ -28,6 +27,11 @@ class Forecast:
     prediction: Prediction
     needed_flags: Mapping[str, int] = field(default_factory=dict)
     """Flags that the workload needs: etcd would reject some requests without them."""
+
+    @property
+    def label(self) -> str:
+        """The stage's name in tables. `name` is its name in JSON."""
+        return "ranges served" if self.name == "ranges answered" else self.name
 
 
 def forecast_page(
@@ -162,7 +166,7 @@ def _components(forecasts: Sequence[Forecast]) -> Sheet:
         parts = forecast.prediction.components
         cells = [sum(parts[key].likely for key in keys) for _, keys in groups]
         cells.append(forecast.prediction.live_heap.likely)
-        rows.append([stage_label(forecast.name), *map(scale.estimate, cells)])
+        rows.append([forecast.label, *map(scale.estimate, cells)])
     return Sheet(
         title=f"Predicted live heap by component, {scale.unit}",
         columns=[
@@ -190,7 +194,7 @@ def _process(forecasts: Sequence[Forecast]) -> Sheet:
             mapped.likely,
             *(resident.low, resident.likely, resident.high),
         ]
-        rows.append([stage_label(forecast.name), *map(scale.estimate, cells)])
+        rows.append([forecast.label, *map(scale.estimate, cells)])
     return Sheet(
         title=f"Predicted process memory, {scale.unit}",
         columns=[Column(name="stage", is_text=True), *columns],

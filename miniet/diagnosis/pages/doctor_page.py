@@ -2,13 +2,13 @@
 
 from collections.abc import Iterator, Sequence
 
-from miniet.common.units import MIB, counted, rough_size, size
+from miniet.common.units import MIB, counted, size
 from miniet.diagnosis.doctor.diagnosis import Diagnosis
 from miniet.diagnosis.doctor.finding import Confidence, Finding, How, Severity
-from miniet.diagnosis.doctor.ledger import Ledger, rough_part
+from miniet.diagnosis.doctor.ledger import rough_part
 from miniet.diagnosis.doctor.limit import limit_text
 from miniet.diagnosis.doctor.retention import warns_of_quota
-from miniet.diagnosis.pages.ledger import container_blocks
+from miniet.diagnosis.pages.ledger import container_blocks, stack_of
 from miniet.diagnosis.pages.limit import (
     flags_text,
     largest_term,
@@ -20,17 +20,15 @@ from miniet.memory.capture import Capture, Source
 from miniet.memory.parts import Part
 from miniet.memory.predict.limit import MemoryLimit, Term
 from miniet.report.document import (
-    Bar,
-    BarChart,
     Block,
     Document,
     Heading,
     Paragraph,
 )
+from miniet.report.series import SMALL_SHARE
 
 WHOLE_COUNT = 3
 """The number of findings that a brief page shows in full. Others get one line each."""
-_SMALL_SHARE = 0.01
 _WORST_CASE = "for the present data and clients in the worst case"
 _BRIEF_SHARE = 0.05
 """On a brief page, ledger parts below this share of the total are merged in one bar."""
@@ -95,7 +93,8 @@ def doctor_page(
     if not is_brief or any(each.kind in _OF_CONTAINER for each in findings):
         blocks += container_blocks(ledger)
     if ledger.entries:
-        blocks.append(ledger_chart(ledger, _BRIEF_SHARE if is_brief else _SMALL_SHARE))
+        small_share = _BRIEF_SHARE if is_brief else SMALL_SHARE
+        blocks.append(stack_of(ledger).bar_chart(small_share))
     is_pinned = any(Term.PINNED in limit.terms for limit in diagnosis.limits)
     is_mapped = 2 * ledger.size(Part.MAPPED_FILE) > ledger.total_bytes
     if is_mapped and not is_pinned and not (is_brief and findings):
@@ -182,34 +181,6 @@ def folded(findings: Sequence[Finding]) -> list[Finding]:
     return [
         rest if each is group[0] else each for each in findings if each not in group[1:]
     ]
-
-
-def ledger_chart(ledger: Ledger, small_share: float = _SMALL_SHARE) -> BarChart:
-    """Return the ledger as bars: live parts, then overhead, then unexplained memory."""
-    title = f"Live heap {size(ledger.total_bytes)} (RSS is unknown)"
-    if ledger.resident_bytes is not None:
-        title = f"RSS {size(ledger.resident_bytes)}"
-    if ledger.peak_bytes:
-        peak = f"about {rough_size(ledger.peak_bytes)}"
-        title += (
-            f", peak {size(ledger.peak_bytes) if ledger.is_peak_measured else peak}"
-        )
-    if ledger.limit_bytes:
-        title += f", limit {size(ledger.limit_bytes)}"
-    bars, small = [], 0
-    for entry in sorted(ledger.entries, key=lambda entry: not entry.part.is_live):
-        if entry.part is Part.UNEXPLAINED:
-            continue
-        if entry.size_bytes < small_share * ledger.total_bytes:
-            small += entry.size_bytes
-            continue
-        method = entry.method
-        bars.append(Bar(entry.part.label, entry.size_bytes, method.is_exact, method))
-    if small:
-        bars.append(Bar("smaller parts", small, False))
-    if ledger.resident_bytes is not None or ledger.size(Part.UNEXPLAINED):
-        bars.append(Bar(Part.UNEXPLAINED.label, ledger.size(Part.UNEXPLAINED), False))
-    return BarChart(title, bars)
 
 
 def _one_restart(findings: Sequence[Finding]) -> str:

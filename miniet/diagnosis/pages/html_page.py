@@ -1,17 +1,21 @@
 """Build the page of a diagnosis of one or several members."""
 
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 
 from miniet.common.units import counted
 from miniet.diagnosis.doctor.finding import Confidence, Finding, Severity
+from miniet.diagnosis.doctor.timeline import EventKind
 from miniet.diagnosis.pages import cluster_page as cluster
 from miniet.diagnosis.pages.cluster_page import FindingGroup, MemberReport
 from miniet.diagnosis.pages.doctor_page import finding_blocks, limit_blocks
-from miniet.diagnosis.pages.ledger import container_blocks
+from miniet.diagnosis.pages.ledger import container_blocks, stack_of
 from miniet.diagnosis.pages.prefixes import keys_page
 from miniet.report.document import Block, Heading, Paragraph
-from miniet.report.html.page import Age, Badge, Card, Page, Track
+from miniet.report.html.page import Badge, Card, Page, Symbol
 from miniet.report.labels import moment
+from miniet.report.palette import PARTS
+from miniet.report.series import Event, Point, Track
 
 _SEVERITIES = {
     Severity.STOPPED: Badge("Outage", "critical"),
@@ -19,6 +23,30 @@ _SEVERITIES = {
     Severity.COSTS: Badge("Warning", "warning"),
     Severity.PASSES: Badge("Transient"),
 }
+_SYMBOLS: dict[str, Symbol] = {
+    EventKind.OOM_KILL: Symbol("OOM kill", "✕", 2),
+    EventKind.ALARM: Symbol("Alarm", "!", 2),
+    EventKind.SPIKE: Symbol("Spike", "▲", 1),
+    EventKind.RESTART: Symbol("Restart", "↻", 1),
+    EventKind.DEFRAGMENTATION: Symbol("Defragmentation", "◆", 1),
+    EventKind.COMPACTION: Symbol("Compaction", "▾", 0),
+    EventKind.RAFT_SNAPSHOT: Symbol("Raft snapshot", "◦", 0),
+    EventKind.GAP: Symbol("No data", "", 0),
+}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Age:
+    """The age of a member's last reading, on a live page."""
+
+    key: str
+    """A stable member ID for the browser; list positions change with the membership."""
+    name: str
+    age_s: float | None
+    """None if the member was never read."""
+    is_stale: bool
+    reason: str = ""
+    """The reason that there is no current reading, if known."""
 
 
 class StaleReport(MemberReport):
@@ -65,26 +93,31 @@ def diagnosis_page(members: Sequence[MemberReport], ages: Sequence[Age] = ()) ->
             counted(len(ages or members), "member") if is_cluster else main.where,
             moment(capture.time_s) if capture.time_s else "",
         ),
-        problem=_problem(ages),
-        ages=ages,
         summary=[*map(Paragraph, cluster.differences(current))]
         if is_cluster
         else [b for m in current for b in container_blocks(m.diagnosis.ledger)],
-        tracks=[Track(member.name, member.diagnosis.timeline) for member in members],
+        tracks=[*map(_track, members)],
+        layers=PARTS.values(),
+        symbols=_SYMBOLS,
         first_track=members.index(main),
-        findings=[_card(group, is_cluster=is_cluster) for group in (*groups, *past)],
+        cards_title="Findings",
+        cards=[_card(group, is_cluster=is_cluster) for group in (*groups, *past)],
         details=list(_details(members)),
     )
 
 
-def _problem(ages: Sequence[Age]) -> str:
-    stale = [age.name for age in ages if age.is_stale and age.age_s is not None]
-    unread = [age.name for age in ages if age.age_s is None]
-    sentences = (
-        stale and f"No response from {', '.join(stale)}; showing the last reading.",
-        unread and f"Not read yet: {', '.join(unread)}.",
+def _track(member: MemberReport) -> Track:
+    timeline, incidents = (
+        member.diagnosis.timeline,
+        (EventKind.OOM_KILL, EventKind.SPIKE),
     )
-    return " ".join(each for each in sentences if each)
+    return Track(
+        member.name,
+        [Point(point.time_s, stack_of(point.ledger)) for point in timeline.points],
+        summary=timeline.summary,
+        events=[Event(e.kind, e.time_s, e.text, e.end_s) for e in timeline.events],
+        opens_at_peak=any(event.kind in incidents for event in timeline.events),
+    )
 
 
 def _status(findings: Sequence[Finding]) -> Badge:

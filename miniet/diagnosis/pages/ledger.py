@@ -4,11 +4,31 @@ from collections.abc import Iterator
 
 from miniet.common.units import size
 from miniet.diagnosis.doctor.container import Charge
-from miniet.diagnosis.doctor.ledger import Ledger
+from miniet.diagnosis.doctor.ledger import Ledger, ledger_of
 from miniet.diagnosis.doctor.thresholds import NOISE_BYTES
+from miniet.diagnosis.evidence.model import Evidence
+from miniet.memory.capture import Capture
 from miniet.memory.parts import Part
 from miniet.report.document import Bar, BarChart, Block, Paragraph
+from miniet.report.palette import PARTS
+from miniet.report.series import Share, Stack
 from miniet.report.sheet import Column, Scale, Sheet
+
+
+def stack_of(ledger: Ledger) -> Stack:
+    """Return a ledger as the layers that charts draw."""
+    return Stack(
+        {PARTS[e.part]: Share(e.size_bytes, e.method, e.basis) for e in ledger.entries},
+        is_resident=ledger.resident_bytes is not None,
+        peak_bytes=ledger.peak_bytes,
+        is_peak_measured=ledger.is_peak_measured,
+        limit_bytes=ledger.limit_bytes,
+    )
+
+
+def split_capture(capture: Capture) -> Stack:
+    """Split a capture's RSS into layers, without other evidence."""
+    return stack_of(ledger_of(Evidence(capture=capture)))
 
 
 def resident_sheet(ledger: Ledger) -> Sheet:

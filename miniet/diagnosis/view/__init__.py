@@ -4,6 +4,5 @@ monitor   reads each member in its own thread, and knows which readings are stal
 roster    which members there are, and where they are read
 history   one member's recent readings, diagnosed together
 form      the what-if controls: text in, prediction out
-local     HTTP on loopback, closed to other users and web sites
 server    the routes; they see only finished diagnoses, so no request reaches etcd
 """

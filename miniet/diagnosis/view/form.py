@@ -24,13 +24,14 @@ from miniet.diagnosis.doctor.withheld import (
 )
 from miniet.diagnosis.evidence import Evidence
 from miniet.diagnosis.evidence.series import RESIDENT
+from miniet.diagnosis.pages.ledger import stack_of
 from miniet.diagnosis.pages.limit import limit_verdict
 from miniet.diagnosis.pages.steps import step_blocks
 from miniet.memory.parts import Part
 from miniet.releases import CURRENT, release_of
 from miniet.report.document import Block, Paragraph
 from miniet.report.html.blocks import write_blocks
-from miniet.report.html.chart_data import ledger_json
+from miniet.report.html.chart_data import stack_json
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -153,8 +154,8 @@ def submit(evidence: Evidence, fields: Mapping[str, str]) -> dict[str, Any]:
     ]
     return {
         "controls": [*controls, _release_control(case, scenario)],
-        "measured": ledger_json(case.ledger),
-        "predicted": ledger_json(outcome.ledger),
+        "measured": stack_json(stack_of(case.ledger)),
+        "predicted": stack_json(stack_of(outcome.ledger)),
         "advice": write_blocks(_advice(case, scenario, outcome)),
     }
 

@@ -19,11 +19,10 @@ from miniet.diagnosis.evidence.deployment import with_cluster_context
 from miniet.diagnosis.evidence.endpoint.live import INTERRUPTED
 from miniet.diagnosis.evidence.peers import with_peers
 from miniet.diagnosis.pages.cluster_page import MemberReport
-from miniet.diagnosis.pages.html_page import StaleReport
+from miniet.diagnosis.pages.html_page import Age, StaleReport
 from miniet.diagnosis.view.history import MemberHistory
 from miniet.diagnosis.view.roster import Roster, Seat, Target
 from miniet.errors import MinietError
-from miniet.report.html.page import Age
 
 GRACE_S = 10
 """A member is shown as stale if its next reading is this many seconds overdue."""

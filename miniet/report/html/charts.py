@@ -1,4 +1,4 @@
-"""Write the charts of a lab run: bars as HTML, lines as JSON for `assets/lab.js`."""
+"""Write each `Chart`: bars as HTML, and lines as JSON for `assets/charts.js`."""
 
 from collections.abc import Iterator, Sequence
 from typing import Any

@@ -13,7 +13,7 @@ from miniet.memory.compare import Growth
 from miniet.memory.components import Component
 from miniet.memory.parts import Part
 from miniet.memory.traced import Line
-from miniet.report.palette import COLOURS, PART_OF
+from miniet.report.palette import COLOURS, COMPONENTS
 
 _LINE_CHARACTERS_MIN, _LINES_MAX = 24, 6
 """A label's minimum line width and maximum line count.
@@ -70,7 +70,7 @@ def flame_json(flame: Flame) -> dict[str, Any]:
     bars = [_Bar("all", "", total, "all components", colour=COLOURS[Part.FREED_HEAP])]
     for component in Component:
         if flame.size_of(component):
-            colour = COLOURS[PART_OF[component]]
+            colour = COMPONENTS[component].colour
             bars += (replace(bar, colour=colour) for bar in _bars(flame, component))
     return {
         "title": f"{flame.title}: {size(total)}",

@@ -16,7 +16,7 @@ _PARTS = {
     "leases": Part.LEASES,
     "watchers": Part.WATCH_BACKLOG,
 }
-"""The ledger part whose colour each box of the diagram uses."""
+"""The part whose colour each box of the diagram uses."""
 
 
 def script() -> str:

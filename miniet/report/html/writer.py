@@ -1,11 +1,10 @@
 """Write a `Page` as one HTML file that loads nothing from the network."""
 
+from dataclasses import asdict
 from string import Template
 from typing import Any
 
-from miniet.common.terminal import escape_lines
 from miniet.common.version import MINIET_VERSION
-from miniet.diagnosis.pages.doctor_page import ledger_chart
 from miniet.report.html import write_path
 from miniet.report.html.blocks import escape, prose, write_blocks
 from miniet.report.html.bundle import (
@@ -14,11 +13,10 @@ from miniet.report.html.bundle import (
     script_elements,
     script_json,
 )
-from miniet.report.html.chart_data import age_json, track_json
+from miniet.report.html.chart_data import track_json
 from miniet.report.html.charts import lines_json, write_charts
 from miniet.report.html.flame import flame_json
-from miniet.report.html.page import Badge, Card, Fold, Page
-from miniet.report.palette import COLOURS
+from miniet.report.html.page import Badge, Card, Fold, Page, Served
 
 _NO_PLOTLY = (
     "The chart needs Plotly, which is part of miniet's `plots` extra. "
@@ -26,56 +24,49 @@ _NO_PLOTLY = (
 )
 
 
-def write_page(page: Page, *, is_served: bool = False, refresh_s: float = 0) -> str:
-    """Return the HTML file.
-
-    Args:
-        is_served: add the what-if form, which calls the server of `miniet view`.
-        refresh_s: how often a served page fetches `page_update`; 0 for never.
-    """
-    names = ["common.js", "ledger.js", "timeline.js", "trace.js", "report.js"]
+def write_page(page: Page, served: Served | None = None) -> str:
+    """Return the HTML file."""
+    added = served or Served()
+    names = ["common.js", "ledger.js", "timeline.js", "panels.js", "report.js"]
     if any(track.lines for track in page.tracks):
-        names.insert(names.index("trace.js"), "key_lines.js")
+        names.insert(names.index("panels.js"), "key_lines.js")
     if page.flames:
         names.append("flame.js")
-    if is_served:
-        names += ["what_if.js", "live.js"]
-    scripts = [read_asset(name) for name in names]
-    style = read_asset("report.css")
-    if page.charts or any(track.milestones for track in page.tracks):
-        scripts += [write_path.script(), read_asset("lab.js")]
-        style += write_path.style() + read_asset("lab.css")
-    if _has_chart(page, bool(refresh_s)) and (plotly := _plotly()):
+    scripts = [*map(read_asset, names), *added.scripts]
+    style = read_asset("report.css") + added.style
+    if page.charts or any(p.stage for track in page.tracks for p in track.points):
+        scripts += [write_path.script(), read_asset("charts.js")]
+        style += write_path.style() + read_asset("charts.css")
+    is_live = bool(added.refresh_s)
+    if _has_chart(page, is_live) and (plotly := _plotly()):
         # Put the large Plotly script last, so that the browser can draw the memory
         # breakdown before it parses Plotly.
         scripts.append(plotly)
     data = {
         "parts": [
-            {
-                "id": part,
-                "label": page.part_labels.get(part, part.label),
-                "colour": colour,
-                "isLive": part.is_live,
-            }
-            for part, colour in COLOURS.items()
+            {"id": x.name, "label": x.label, "colour": x.colour, "isLive": x.is_live}
+            for x in page.layers
         ],
-        **_readings(page),
+        "symbols": {kind: asdict(symbol) for kind, symbol in page.symbols.items()},
+        "tracks": [*map(track_json, page.tracks)],
         "flames": [flame_json(flame) for flame in page.flames],
         "lines": lines_json(page.charts),
         "firstTrack": page.first_track,
-        "refreshSeconds": refresh_s,
+        "refreshSeconds": added.refresh_s,
+        **added.data,
     }
-    latest = [track.timeline.points[-1].ledger for track in page.tracks]
+    latest = [track.points[-1].stack for track in page.tracks]
     return Template(read_asset("report.html")).substitute(
         _regions(page),
         title=escape(page.headline),
-        policy=content_policy(scripts, is_served=is_served),
+        policy=content_policy(scripts, is_served=served is not None),
         style=style,
         charts=write_charts(page.charts, chart_warning(page)),
+        served=added.section,
         folds="\n".join(map(_fold, page.folds)),
-        static_ledgers=write_blocks(ledger_chart(e) for e in latest if e.entries),
+        static_stacks=write_blocks(each.bar_chart() for each in latest if each.shares),
         static_notes=write_blocks(note for t in page.tracks for note in t.notes),
-        chart_warning=escape(chart_warning(page, is_live=bool(refresh_s))),
+        chart_warning=escape(chart_warning(page, is_live=is_live)),
         version=MINIET_VERSION,
         data=script_json(data),
         scripts=script_elements(scripts),
@@ -84,7 +75,7 @@ def write_page(page: Page, *, is_served: bool = False, refresh_s: float = 0) -> 
 
 def page_update(page: Page) -> dict[str, Any]:
     """Return the parts of a served page that change from one reading to the next."""
-    return {"regions": _regions(page), **_readings(page)}
+    return {"regions": _regions(page), "tracks": [*map(track_json, page.tracks)]}
 
 
 def chart_warning(page: Page, *, is_live: bool = False) -> str:
@@ -92,16 +83,8 @@ def chart_warning(page: Page, *, is_live: bool = False) -> str:
     return _NO_PLOTLY if _has_chart(page, is_live) and not _plotly() else ""
 
 
-def _readings(page: Page) -> dict[str, Any]:
-    return {
-        "tracks": [*map(track_json, page.tracks)],
-        "ages": [*map(age_json, page.ages)],
-        "problem": escape_lines(page.problem),
-    }
-
-
 def _has_chart(page: Page, is_live: bool) -> bool:
-    has_timeline = any(len(track.timeline.points) > 1 for track in page.tracks)
+    has_timeline = any(len(track.points) > 1 for track in page.tracks)
     has_lines = any(not chart.categories for chart in page.charts)
     return is_live or has_timeline or has_lines or bool(page.flames)
 
@@ -119,11 +102,12 @@ def _regions(page: Page) -> dict[str, str]:
     """Return the HTML of the page's text, by element ID."""
     status = _badge(page.status) if page.status else ""
     about = "".join(f"<span>{escape(text)}</span>" for text in page.about if text)
-    cards = [_card(number, card) for number, card in enumerate(page.findings, 1)]
+    heading = f"<h2>{escape(page.cards_title)}</h2>"
+    cards = [_card(number, card) for number, card in enumerate(page.cards, 1)]
     return {
         "verdict": f'<div class="about">{status}{about}</div>'
         f"<h1>{prose(page.headline)}</h1>{write_blocks(page.summary)}",
-        "findings": "\n".join(["<h2>Findings</h2>", *cards]) if cards else "",
+        "cards": "\n".join([heading, *cards]) if cards else "",
         "details": write_blocks(page.details),
     }
 

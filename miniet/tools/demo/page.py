@@ -8,14 +8,15 @@ from dataclasses import replace
 from miniet.common.units import signed_size
 from miniet.memory.components import Component
 from miniet.report.document import BarChart, Document, Paragraph
-from miniet.report.html.page import Mark, Page, Track
+from miniet.report.html.page import Page
+from miniet.report.series import Mark, Track
 from miniet.report.sheet import Column, Sheet
 from miniet.tools.demo.five_structures import STRUCTURES, new_server
 from miniet.tools.demo.screens import SCREENS
 from miniet.tools.demo.tracing import use_one_frame
 from miniet.trace.data.samples import BACKEND_ROWS, FILE
 from miniet.trace.memory_trace import MemoryTrace, result_of
-from miniet.trace.output.page import page_of
+from miniet.trace.output.page import page_of, track_of
 
 _PAUSE_S_MIN, _PAUSE_S_MAX = 0.4, 4.0
 _PAUSE_SHARE = 0.6
@@ -84,7 +85,7 @@ def structure_tabs() -> list[Track]:
                 for step in load(etcd):
                     steps.finish(step.text)
             marks = steps.marks([row, *BACKEND_ROWS])
-            (track,) = page_of(result_of(trace)).tracks
+            track = track_of(result_of(trace))
             tabs.append(
                 replace(
                     track,
@@ -97,6 +98,7 @@ def structure_tabs() -> list[Track]:
                         Paragraph(screens[name].note),
                     ],
                     focus=row,
+                    opens_at_peak=False,
                     key_lines=(),
                 )
             )
@@ -120,6 +122,7 @@ def demo_page(case_study: Steps, answer: Document, tabs: Sequence[Track]) -> Pag
     first = replace(
         page.tracks[0],
         name="case study",
+        opens_at_peak=False,
         marks=case_study.marks([Component.RAFT.label, *BACKEND_ROWS]),
         lesson=[Paragraph(f"{answer.title} {cause.text}")],
         notes=[*blocks, Paragraph(_ABOUT_THE_CHART)],
@@ -130,5 +133,5 @@ def demo_page(case_study: Steps, answer: Document, tabs: Sequence[Track]) -> Pag
         tracks=[first, *tabs],
         flames=[replace(peak, title=f"case study: {peak.title.lower()}")],
         details=bars,
-        part_labels=page.part_labels,
+        layers=page.layers,
     )

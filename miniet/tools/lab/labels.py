@@ -13,12 +13,11 @@ _STAGES = {
     "from the start": "watching history",
     "snapshot sent": "further writes",
     "hold over": "truncated again",
-    "ranges answered": "ranges served",
 }
 
 
 def stage_label(name: str) -> str:
-    """Return the label of a stage of an experiment or a predicted workload."""
+    """Return the label of a stage."""
     if shape := re.fullmatch(r"(\d+) x (\d+) x (\d+)", name):
         return _opened(*map(int, shape.groups()))
     name = re.sub(r"^(\d+) more$", r"\1 more puts", name)

@@ -78,3 +78,9 @@ class Run:
     """Notes on the measurements and variants that are missing, and why."""
     charts: tuple[Chart, ...] = field(default_factory=tuple)
     """The charts that show the main answer."""
+
+
+def captures_of(variant: Variant) -> list[Capture]:
+    """Return the captures of a variant's stages and timeline, by time."""
+    found = [*(stage.capture for stage in variant.stages), *variant.timeline]
+    return sorted(found, key=lambda capture: capture.time_s)

@@ -6,18 +6,17 @@ from dataclasses import replace
 from pathlib import Path
 
 from miniet.common.units import KIB
-from miniet.diagnosis.doctor.ledger import Ledger
-from miniet.diagnosis.doctor.timeline import Point, Timeline
 from miniet.memory.compare import untraced_bytes
 from miniet.memory.components import Component
-from miniet.memory.parts import Entry, Method
+from miniet.memory.parts import Method
 from miniet.memory.stacks import with_source
+from miniet.report import series
 from miniet.report.document import Block, Heading, Paragraph
-from miniet.report.html import page
 from miniet.report.html.flame import Flame, grown
 from miniet.report.html.flame_pages import diff_page
-from miniet.report.html.page import Fold, KeyLine, Page, Track
-from miniet.report.palette import PART_OF
+from miniet.report.html.page import Fold, Page
+from miniet.report.palette import COMPONENTS
+from miniet.report.series import KeyLine, Point, Share, Stack, Track
 from miniet.report.sheet import Column, Sheet
 from miniet.trace.data.key_table import COLUMNS, NEW_KEYS, key_notes, signed_count
 from miniet.trace.data.marks import Mark
@@ -63,8 +62,8 @@ def page_of(result: Result, command: str | None = None) -> Page:
         headline=f"Memory trace of {program}" if is_named else "Memory trace",
         about=[f"miniet as etcd {after.profile}", f"{duration_s:,.1f} s"],
         summary=summary[:1],
-        tracks=[replace(_track(result), notes=below)],
-        part_labels={part: component.label for component, part in PART_OF.items()},
+        tracks=[replace(track_of(result), notes=below)],
+        layers=COMPONENTS.values(),
         folds=[
             Fold("Growth and maximum of each row", [sheet, *map(Paragraph, notes)]),
             Fold("Source lines, counts and process memory", diff.details),
@@ -77,20 +76,21 @@ def _columns(header: Sequence[str]) -> list[Column]:
     return [Column(name=name, is_text=name == header[0]) for name in header]
 
 
-def _track(result: Result) -> Track:
+def track_of(result: Result) -> Track:
+    """Return a trace's sizes over time, with its marks and keys."""
     samples, peak = result.samples, result.peak
     older = [
         component
         for component, size_bytes in untraced_bytes(result.start.sizes).items()
         if size_bytes > max(KIB, peak.least[component.label] // 20)
     ]
-    points = [Point(each.time_s, _ledger(each, older, peak)) for each in samples.all]
     return Track(
         "Python heap",
-        Timeline(points=points),
+        [Point(each.time_s, _stack(each, older, peak)) for each in samples.all],
+        opens_at_peak=True,
         lines={r: samples.series(r) for r in BACKEND_ROWS if r in samples.all[0].sizes},
         marks=[
-            page.Mark(
+            series.Mark(
                 mark.title,
                 mark.describe(),
                 mark.is_own,
@@ -154,7 +154,7 @@ def _by_effect(samples: Samples, marks: Sequence[Mark]) -> list[Mark]:
     return sorted(marks, key=effects.__getitem__, reverse=True)
 
 
-def _ledger(sample: Sample, older: Collection[Component], peak: Peak) -> Ledger:
+def _stack(sample: Sample, older: Collection[Component], peak: Peak) -> Stack:
     def source(component: Component) -> tuple[Method, str]:
         if component in older:
             return Method.ESTIMATED, "includes memory older than the tracing"
@@ -163,5 +163,7 @@ def _ledger(sample: Sample, older: Collection[Component], peak: Peak) -> Ledger:
         is_rough = peak.is_estimate(component.label)
         return Method.ESTIMATED if is_rough else Method.COUNTED, "between measurements"
 
-    entries = (Entry(PART_OF[c], sample.sizes[c.label], *source(c)) for c in Component)
-    return Ledger(entries=sorted(entries, key=lambda entry: -entry.size_bytes))
+    ordered = sorted(Component, key=lambda component: -sample.sizes[component.label])
+    return Stack(
+        {COMPONENTS[c]: Share(sample.sizes[c.label], *source(c)) for c in ordered}
+    )

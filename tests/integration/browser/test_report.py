@@ -147,7 +147,7 @@ def test_time_series_chart_is_readable_on_a_phone(page, show):
     expect(page.locator("#bar .bar")).not_to_have_css(
         "background-color", "rgba(0, 0, 0, 0)"
     )
-    for place in ("#findings", "#shape"):
+    for place in ("#cards", "#shape"):
         expect(page.locator(f"{place} time").first).to_have_css("white-space", "nowrap")
     command = page.locator(".command").first
     whole, text = command.bounding_box(), command.locator("pre").bounding_box()

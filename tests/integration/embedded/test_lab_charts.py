@@ -9,7 +9,8 @@ import pytest
 from miniet.common.units import MIB
 from miniet.memory.parts import Part
 from miniet.tools.lab.figures import stage_of
-from miniet.tools.lab.output.moments import captures_of, growth_above, moments
+from miniet.tools.lab.output.moments import growth_above, moments
+from miniet.tools.lab.run import captures_of
 from miniet.tools.lab.scenarios import SCENARIOS
 from tests.support.lab_pages import run_drawings, run_html
 from tests.support.lab_runs import MINIET, run

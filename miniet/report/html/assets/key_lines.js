@@ -1,4 +1,4 @@
-// Draws the keys of a trace below its backend: one named line for each row, at its own scale.
+// Draws a track's keys below its backend: one named line for each row, at its own scale.
 "use strict";
 
 // With lines of keys, the heap and the backend shrink to this height, so that the first lines stay on the first screen.

@@ -6,7 +6,7 @@ const VISIBLE_SHARE = 0.005;
 const bytesOf = (ledger, part) => ledger.parts[part.id]?.[0] ?? 0;
 const methodOf = (ledger, part) => (part.id === "unexplained" ? "unexplained" : (ledger.parts[part.id]?.[1] ?? ""));
 const peakOf = (points) => points.reduce((a, b) => (b.total > a.total ? b : a));
-/** Return the ledger to draw for a point: in a lab run, its growth above the idle server. */
+/** Return the ledger to draw for a point: its growth above the idle server, if it has one. */
 const drawn = (point) => point.growth ?? point;
 const totalLabel = (ledger) => (ledger.isResident ? "RSS" : "Live heap");
 const cell = (className, ...children) => element("td", { className }, ...children);
@@ -86,8 +86,8 @@ function showTotals(track, point) {
 function showLedger(track, selected) {
   const point = drawn(selected);
   const scale = Math.max(1, point.limit ?? 0, ...report.tracks.map(({ points }) => drawn(peakOf(points)).total));
-  const isTrace = track.lines.length > 0;
-  const parts = isTrace
+  const hasPanels = track.lines.length > 0;
+  const parts = hasPanels
     ? report.parts.filter((part) => track.points.some((each) => bytesOf(each, part)))
     : visibleParts(track.points.map(drawn), track.isRelative ? drawn(peakOf(track.points)).total : 0);
   const largest = Math.max(1, ...parts.map((part) => bytesOf(point, part)));
@@ -97,7 +97,7 @@ function showLedger(track, selected) {
   ];
   const rows = parts.map((part) => {
     const source = point.parts[part.id]?.slice(1).filter(Boolean).join(": ") ?? "";
-    const startsOverhead = !isTrace && part === parts.find(({ isLive }) => !isLive);
+    const startsOverhead = !hasPanels && part === parts.find(({ isLive }) => !isLive);
     return element(
       "tr",
       { className: startsOverhead ? "overhead" : "", title: source },
@@ -107,7 +107,7 @@ function showLedger(track, selected) {
       cell("text source", source),
     );
   });
-  if (isTrace) rows.forEach((row, index) => makeSelectable(row, parts[index]));
+  if (hasPanels) rows.forEach((row, index) => makeSelectable(row, parts[index]));
   const rest = parts.reduce((left, part) => left - bytesOf(point, part), point.total);
   if (rest) {
     const name = cell("text", element("i", { className: "swatch" }), "smaller parts");

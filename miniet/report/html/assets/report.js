@@ -33,9 +33,9 @@ function selectTrack(index) {
 
 /** Return the buttons below the chart. Each steps through its points in turn. */
 function jumps({ points, events, marks, lines, isRelative }, selected) {
-  const stages = points.filter(({ milestone }) => milestone);
-  const targets = stages.map((point, index) => [`${index + 1}: ${point.milestone.name}`, [point]]);
-  for (const [kind, { glyph, label }] of Object.entries(EVENTS)) {
+  const stages = points.filter(({ stage }) => stage);
+  const targets = stages.map((point, index) => [`${index + 1}: ${point.stage}`, [point]]);
+  for (const [kind, { glyph, label }] of Object.entries(report.symbols)) {
     const found = events.filter((event) => event.kind === kind).map(({ point }) => point);
     const count = found.length > 1 ? ` ×${found.length}` : "";
     if (found.length) targets.push([`${glyph} ${label}${count}`, found]);
@@ -54,13 +54,7 @@ function jumps({ points, events, marks, lines, isRelative }, selected) {
 }
 
 function describeMoment(track, point) {
-  if (point.isPeak) {
-    return "The kernel recorded this peak between two readings. Its size is exact; its time and split are approximate.";
-  }
-  if (point.milestone?.predicted) {
-    const { low, likely, high } = point.milestone.predicted;
-    return `Predicted RSS of etcd at this stage: ${size(likely)} (${size(low)} to ${size(high)}).`;
-  }
+  if (point.note) return point.note;
   if (track.lines.length) {
     const place = track.points.indexOf(point);
     return track.lines.map(({ name, sizes }) => `${name} ${size(sizes[place])}`).join(" · ");
@@ -98,7 +92,7 @@ function showReport() {
   byId("memory").classList.toggle("focused", Boolean(track.focus));
   for (const event of track.events) event.point ??= nearest(track.points, event.time);
   byId("memory").hidden = !peakOf(track.points).total;
-  byId("memory").classList.toggle("trace", track.lines.length > 0);
+  byId("memory").classList.toggle("panels", track.lines.length > 0);
   byId("timeline").hidden = byId("memory").hidden || track.points.length < 2;
   const pieces = track.summary.split(/(\d{4}-\d\d-\d\d)/); // every second one is a date
   byId("shape").replaceChildren(...pieces.map((text, index) => (index % 2 ? element("time", {}, text) : text)));

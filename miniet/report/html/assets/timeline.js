@@ -1,16 +1,6 @@
 // Draws a track as a stacked area chart with Plotly.
 "use strict";
 
-const EVENTS = {
-  "oom-kill": { label: "OOM kill", glyph: "✕", isCritical: true },
-  alarm: { label: "Alarm", glyph: "!", isCritical: true },
-  spike: { label: "Spike", glyph: "▲" },
-  restart: { label: "Restart", glyph: "↻" },
-  defragmentation: { label: "Defragmentation", glyph: "◆" },
-  compaction: { label: "Compaction", glyph: "▾", isRoutine: true },
-  "raft-snapshot": { label: "Raft snapshot", glyph: "◦", isRoutine: true },
-  gap: { label: "No data", glyph: "", isRoutine: true },
-};
 // A limit further above the peak would flatten the chart; the bar still shows it.
 const LIMIT_RATIO_MAX = 3;
 // The width that a time label needs, including the space to the next.
@@ -18,6 +8,15 @@ const TICK_PIXELS = 100;
 
 const themed = (name) => getComputedStyle(document.body).getPropertyValue(`--${name}`);
 const xOf = (track, seconds) => (track.isRelative ? seconds : utc(seconds));
+
+/** Return the layout that all charts with axes share. */
+const baseLayout = (container) => ({
+  paper_bgcolor: themed("card"),
+  plot_bgcolor: themed("card"),
+  font: { family: getComputedStyle(container).fontFamily, size: 11, color: themed("quiet") },
+  showlegend: false,
+  dragmode: matchMedia("(pointer: coarse)").matches ? false : "zoom",
+});
 
 /** Return the points, with the stack dropping to zero across each gap. */
 function withGaps({ points, events }) {
@@ -85,26 +84,26 @@ function limitTrace(track, unit, peak) {
 }
 
 /** Return the unit and the suffix of an axis that reaches `bytes`. */
-function unitOf(bytes, isTrace) {
-  if (isTrace && bytes < 2 ** 21) return [2 ** 10, " KiB"];
+function unitOf(bytes, hasPanels) {
+  if (hasPanels && bytes < 2 ** 21) return [2 ** 10, " KiB"];
   return bytes >= 2 ** 32 ? [2 ** 30, " GiB"] : [2 ** 20, " MiB"];
 }
 
 /** Return the marks above the chart, in three rows so that related events stay apart. */
 function markTrace(track) {
-  const stages = track.points.filter(({ milestone }) => milestone);
+  const stages = track.points.filter(({ stage }) => stage);
   const crowded = track.points.at(-1).time / 25;
   const rowOf = (index) =>
     index && stages[index].time - stages[index - 1].time < crowded ? (rowOf(index - 1) + 1) % 3 : 0;
   const marks = [
-    ...track.events.map(({ kind, time }) => ({ time, ...EVENTS[kind] })),
+    ...track.events.map(({ kind, time }) => ({ time, ...report.symbols[kind] })),
     ...stages.map(({ time }, index) => ({ time, glyph: `${index + 1}`, row: rowOf(index) })),
   ];
   return {
     x: marks.map(({ time }) => xOf(track, time)),
-    y: marks.map(({ row, isCritical, isRoutine }) => row ?? (isCritical ? 2 : isRoutine ? 0 : 1)),
+    y: marks.map(({ row }) => row),
     text: marks.map(({ glyph }) => glyph),
-    textfont: { size: 12, color: marks.map(({ isCritical }) => themed(isCritical ? "critical" : "quiet")) },
+    textfont: { size: 12, color: marks.map(({ label, row }) => themed(label && row === 2 ? "critical" : "quiet")) },
     yaxis: "y2",
     mode: "text",
     cliponaxis: false,
@@ -129,22 +128,18 @@ function showTimeline(track, point, select) {
   const chart = byId("chart");
   const shown = narrowed(track);
   const peak = drawn(peakOf(shown.points)).total;
-  const isTrace = track.lines.length > 0;
-  const [unit, ticksuffix] = unitOf(peak, isTrace);
+  const hasPanels = track.lines.length > 0;
+  const [unit, ticksuffix] = unitOf(peak, hasPanels);
   const marks = markTrace(track);
   const range = [track.points[0], track.points.at(-1)].map(({ time }) => xOf(track, time));
   const nticks = Math.min(6, Math.max(2, Math.floor(chart.clientWidth / TICK_PIXELS)));
   const layout = {
+    ...baseLayout(chart),
     height: 272,
     margin: { l: 0, r: 8, t: 4, b: 0 },
-    paper_bgcolor: themed("card"),
-    plot_bgcolor: themed("card"),
-    font: { family: getComputedStyle(chart).fontFamily, size: 11, color: themed("quiet") },
-    showlegend: false,
     hovermode: "x",
     hoverdistance: -1,
     hoverlabel: { bgcolor: themed("ink"), font: { color: themed("card") } },
-    dragmode: matchMedia("(pointer: coarse)").matches ? false : "zoom",
     uirevision: track.name,
     xaxis: {
       range,
@@ -173,14 +168,14 @@ function showTimeline(track, point, select) {
   };
   const traces = [...areaTraces(shown, unit), totalTrace(shown, unit), limitTrace(track, unit, peak)];
   if (marks.x.length) traces.push(marks);
-  if (isTrace) addTracePanels(shown, traces, layout);
+  if (hasPanels) addPanels(shown, traces, layout);
   Plotly.react(chart, traces, layout, {
     displayModeBar: false,
     responsive: true,
     showTips: false,
     doubleClick: "autosize",
   });
-  if (isTrace) followZoom(chart, track);
+  if (hasPanels) followZoom(chart, track);
   chart.removeAllListeners("plotly_click");
   chart.on("plotly_click", ({ points }) => {
     // A line of keys has its own points.

@@ -1,65 +1,68 @@
-"""Calculate the data of the plots from a run's captures."""
+"""Derive the series that the charts draw from a variant's captures."""
 
-from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Mapping
+from dataclasses import replace
 from itertools import pairwise
 
-from miniet.diagnosis.doctor.ledger import Ledger, ledger_of
-from miniet.diagnosis.evidence.model import Evidence
+from miniet.common.units import size
 from miniet.memory.capture import Capture
 from miniet.memory.components import Component
-from miniet.memory.inspection.model import Inspection
 from miniet.memory.parts import Part
 from miniet.memory.predict import Band
+from miniet.report.palette import PARTS
+from miniet.report.series import Point, Stack, Track
 from miniet.tools.lab.labels import stage_label
-from miniet.tools.lab.run import Variant
+from miniet.tools.lab.run import Run, Variant, captures_of
+
+Split = Callable[[Capture], Stack]
+"""Splits a capture's RSS into the layers of `PARTS`."""
+_PEAK = (
+    "The kernel recorded this peak between two readings. Its size is exact; its time "
+    "and split are approximate."
+)
 
 
-@dataclass(frozen=True, slots=True)
-class Moment:
-    """A capture, with its time since the variant's first capture."""
-
-    time_s: float
-    capture: Capture
-    stage: str = ""
-    """The stage that ended at this time; empty between stages."""
-    predicted: Band | None = None
-    """The RSS that the model predicts for etcd at that stage."""
-    inspection: Inspection | None = None
-    is_peak: bool = False
-    """Whether this is a peak between two captures. A peak's time is approximate."""
-
-    def ledger(self) -> Ledger:
-        """Split the capture's RSS into parts."""
-        return ledger_of(Evidence(capture=self.capture))
+def tracks_of(run: Run, split: Split) -> list[Track]:
+    """Return a track for each variant whose RSS is known."""
+    tracks = (
+        Track(variant.name, points_of(variant, split)) for variant in run.variants
+    )
+    return [track for track in tracks if track.points]
 
 
-def captures_of(variant: Variant) -> list[Capture]:
-    """Return the captures of a variant's stages and timeline, by time."""
-    found = [*(stage.capture for stage in variant.stages), *variant.timeline]
-    return sorted(found, key=lambda capture: capture.time_s)
-
-
-def moments(variant: Variant) -> list[Moment]:
+def points_of(variant: Variant, split: Split) -> list[Point]:
     """Return the captures that have RSS, and the peaks between them, by time."""
-    found = [
-        Moment(
-            s.capture.time_s,
-            s.capture,
-            stage_label(s.name),
-            s.prediction.resident if s.prediction else None,
-            s.inspection,
+    points = [
+        Point(
+            stage.capture.time_s,
+            split(stage.capture),
+            stage=stage_label(stage.name),
+            note=_predicted(stage.prediction.resident) if stage.prediction else "",
+            inspection=stage.inspection,
         )
-        for s in variant.stages
+        for stage in variant.stages
+        if stage.capture.process
     ]
-    found += [Moment(capture.time_s, capture) for capture in variant.timeline]
-    found = [moment for moment in found if moment.capture.process]
+    points += (Point(c.time_s, split(c)) for c in variant.timeline if c.process)
     for before, after in pairwise(captures_of(variant)):
         if peak := _peak_between(before, after):
-            found.append(Moment(peak.time_s, peak, is_peak=True))
-    found.sort(key=lambda moment: moment.time_s)
-    start = found[0].time_s if found else 0.0
-    return [replace(m, time_s=m.time_s - start) for m in found]
+            points.append(Point(peak.time_s, split(peak), note=_PEAK))
+    points.sort(key=lambda point: point.time_s)
+    return [
+        replace(
+            point,
+            time_s=point.time_s - points[0].time_s,
+            growth=growth_above(points[0].stack, point.stack),
+        )
+        for point in points
+    ]
+
+
+def _predicted(band: Band) -> str:
+    return (
+        f"Predicted RSS of etcd at this stage: {size(band.likely)} "
+        f"({size(band.low)} to {size(band.high)})."
+    )
 
 
 def _peak_between(before: Capture, after: Capture) -> Capture | None:
@@ -93,7 +96,7 @@ def _peak_between(before: Capture, after: Capture) -> Capture | None:
     return replace(base, label="", time_s=time_s, counts=counts, process=process)
 
 
-def growth_above(idle: Ledger, ledger: Ledger) -> dict[Part, int]:
+def growth_above(idle: Stack, stack: Stack) -> Stack:
     """Return how many bytes each part of memory has grown since the server was idle.
 
     The results add up to the growth of the total, or to 0 if the total shrank. The
@@ -101,13 +104,10 @@ def growth_above(idle: Ledger, ledger: Ledger) -> dict[Part, int]:
     another released. That excess is deducted from unexplained memory first, then from
     overhead, and last from live data.
     """
-    grown = {
-        entry.part: max(entry.size_bytes - idle.size(entry.part), 0)
-        for entry in ledger.entries
-    }
-    excess = sum(grown.values()) - max(ledger.total_bytes - idle.total_bytes, 0)
+    grown = {part: max(stack.size(part) - idle.size(part), 0) for part in stack.shares}
+    excess = sum(grown.values()) - max(stack.total_bytes - idle.total_bytes, 0)
     overhead = [part for part in grown if not part.is_live]
-    unexplained = [part for part in overhead if part is Part.UNEXPLAINED]
+    unexplained = [part for part in overhead if part is PARTS[Part.UNEXPLAINED]]
     for parts in (unexplained, overhead, list(grown)):
         left = sum(grown[part] for part in parts)
         # Deduct the excess from these parts in proportion to their growth.
@@ -116,7 +116,9 @@ def growth_above(idle: Ledger, ledger: Ledger) -> dict[Part, int]:
             left -= grown[part]
             grown[part] -= deducted
             excess -= deducted
-    return {part: size for part, size in grown.items() if size}
+    return Stack(
+        {p: replace(stack.shares[p], size_bytes=n) for p, n in grown.items() if n}
+    )
 
 
 def component_growth(variant: Variant) -> Mapping[Component, int]:

@@ -1,17 +1,17 @@
-"""Build the page of a lab run."""
+"""A lab run's report: its HTML page, its full text and its summary."""
 
 from collections.abc import Iterator
 
-from miniet.diagnosis.doctor.timeline import Point, Timeline
 from miniet.report.document import Block, Command, Document, Facts, Heading, Paragraph
-from miniet.report.html.page import Badge, Fold, Milestone, Page, Track
+from miniet.report.html.page import Badge, Fold, Page
 from miniet.report.labels import moment
-from miniet.tools.lab.output.moments import moments
+from miniet.report.palette import PARTS
+from miniet.tools.lab.output.moments import Split, tracks_of
 from miniet.tools.lab.output.stages import stage_sheets, table_sheet
-from miniet.tools.lab.run import Run, Variant
+from miniet.tools.lab.run import Run
 
 
-def lab_page(run: Run) -> Page:
+def lab_page(run: Run, split: Split) -> Page:
     """Return a run's page: its question, answer, charts and a track per variant."""
     return Page(
         headline=run.question,
@@ -19,8 +19,9 @@ def lab_page(run: Run) -> Page:
         about=(run.target, moment(run.time_s)),
         summary=[Paragraph(text) for text in run.verdict[:1]],
         charts=run.charts,
-        tracks=[_track(variant) for variant in run.variants if moments(variant)],
-        folds=[fold for fold in _folds(run) if fold.blocks],
+        tracks=tracks_of(run, split),
+        layers=PARTS.values(),
+        folds=[fold for fold in _folds(run, split) if fold.blocks],
         details=[
             Heading("To reproduce"),
             Command(run.command),
@@ -29,37 +30,20 @@ def lab_page(run: Run) -> Page:
     )
 
 
-def _folds(run: Run) -> Iterator[Fold]:
+def _folds(run: Run, split: Split) -> Iterator[Fold]:
     yield Fold("Explanation", [*map(Paragraph, run.verdict[1:])])
     yield Fold("Results", [*map(table_sheet, run.tables)])
     for variant in run.variants:
-        yield Fold(f"Measurements: {variant.name}", stage_sheets(variant))
+        yield Fold(f"Measurements: {variant.name}", stage_sheets(variant, split))
     yield Fold("Not measured", [*map(Paragraph, run.not_shown)])
 
 
-def _track(variant: Variant) -> Track:
-    found = moments(variant)
-    points = [Point(each.time_s, each.ledger()) for each in found]
-    milestones = {
-        index: Milestone(each.stage, each.predicted, each.inspection)
-        for index, each in enumerate(found)
-        if each.stage
-    }
-    return Track(
-        variant.name,
-        Timeline(points=points),
-        milestones,
-        idle=points[0].ledger,
-        peaks={index for index, each in enumerate(found) if each.is_peak},
-    )
-
-
-def run_page(run: Run) -> Document:
+def run_page(run: Run, split: Split) -> Document:
     """Return a run's report: the question, and the answer in words and tables."""
-    return Document(f"{run.scenario}: {run.question}", tuple(_run(run)))
+    return Document(f"{run.scenario}: {run.question}", tuple(_run(run, split)))
 
 
-def _run(run: Run) -> Iterator[Block]:
+def _run(run: Run, split: Split) -> Iterator[Block]:
     yield Facts(
         [
             ("target", run.target),
@@ -70,14 +54,9 @@ def _run(run: Run) -> Iterator[Block]:
     if run.verdict:
         yield Heading("Verdict")
         yield from map(Paragraph, run.verdict)
-    yield from run_details(run)
-
-
-def run_details(run: Run) -> Iterator[Block]:
-    """Yield a run's tables, what it omits, and the command that repeats it."""
     for variant in run.variants:
         yield Heading(variant.name)
-        yield from stage_sheets(variant)
+        yield from stage_sheets(variant, split)
     if run.tables:
         yield Heading("Results")
         yield from map(table_sheet, run.tables)

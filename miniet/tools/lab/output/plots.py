@@ -1,7 +1,5 @@
 """PNG plots of a lab run: its answer, RSS, prediction and growth."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -10,21 +8,22 @@ from typing import TYPE_CHECKING
 from miniet.common.private_files import open_private
 from miniet.common.units import MIB, size
 from miniet.memory.components import Component
-from miniet.memory.parts import Part
 from miniet.memory.predict.prediction import Band
-from miniet.report.palette import COLOURS
+from miniet.report.palette import PARTS
 from miniet.report.plot import (
-    DPI,
-    STYLE,
     VISIBLE,
-    PlotsMissingError,
-    _lesson,
-    _thousands,
+    draw_charts,
+    draw_stack,
+    legend,
     mark_stages,
     new_panels,
+    save_png,
+    style,
+    thousands,
 )
+from miniet.report.series import Track
 from miniet.tools.lab.labels import stage_label
-from miniet.tools.lab.output.moments import component_growth, growth_above, moments
+from miniet.tools.lab.output.moments import Split, component_growth, tracks_of
 from miniet.tools.lab.run import Run, Variant
 
 if TYPE_CHECKING:
@@ -37,83 +36,54 @@ _SHARED_RATIO = 10
 """Panels share an axis unless one peak is this many times another."""
 
 
-def save(run: Run, directory: str | os.PathLike[str]) -> list[Path]:
-    """Write a run's plots as PNG files with a white background.
+def save(run: Run, split: Split, directory: str | os.PathLike[str]) -> list[Path]:
+    """Write a run's plots as PNG files.
 
     Raises:
         PlotsMissingError: matplotlib is not installed.
         OSError: the files cannot be written.
     """
     paths = []
-    for name, canvas in drawings(run):
-        path = Path(directory) / f"{name}.png"
-        with open_private(path, "wb") as file:
-            canvas.savefig(
-                file, dpi=DPI, facecolor="white", metadata={"Software": None}
-            )
-        paths.append(path)
+    for name, canvas in drawings(run, split):
+        paths.append(Path(directory) / f"{name}.png")
+        with open_private(paths[-1], "wb") as file:
+            save_png(canvas, file)
     return paths
 
 
-def drawings(run: Run) -> Iterator[tuple[str, Canvas]]:
+def drawings(run: Run, split: Split) -> Iterator[tuple[str, Canvas]]:
     """Yield the name and the matplotlib figure of each plot that has data."""
-    try:
-        from matplotlib import rc_context
-    except ImportError as error:
-        raise PlotsMissingError from error
-    seen = [variant for variant in run.variants if moments(variant)]
-    predicted = [v for v in run.variants if any(s.prediction for s in v.stages)]
-    grown = [variant for variant in run.variants if component_growth(variant)]
-    with rc_context(STYLE):
+    with style():
         if run.charts:
-            yield "lesson", _lesson(run.charts)
-        if seen:
-            yield "resident", _resident(seen)
-        if predicted:
-            yield "prediction", _prediction(predicted)
-        if grown:
-            yield "growth", _growth(grown)
+            yield "lesson", draw_charts(run.charts)
+        if tracks := tracks_of(run, split):
+            yield "resident", _resident(tracks)
+        if found := [v for v in run.variants if any(s.prediction for s in v.stages)]:
+            yield "prediction", _prediction(found)
+        if found := [variant for variant in run.variants if component_growth(variant)]:
+            yield "growth", _growth(found)
 
 
-def _resident(variants: Sequence[Variant]) -> Canvas:
+def _resident(tracks: Sequence[Track]) -> Canvas:
     """Draw the growth of RSS above the idle server, with a panel per variant."""
-    height_in = 2.6 if len(variants) <= 2 else 1.9
-    stacks = [_growth_over_time(variant) for variant in variants]
-    peaks = [max(sum(found.values()) for found in grown) for grown in stacks]
+    height_in = 2.6 if len(tracks) <= 2 else 1.9
+    peaks = [max(point.drawn.total_bytes for point in each.points) for each in tracks]
     is_shared = max(peaks) <= _SHARED_RATIO * min(peaks)
-    canvas, panels = new_panels([height_in] * len(variants), sharey=is_shared)
-    used: set[Part] = set()
-    for panel, variant, grown in zip(panels, variants, stacks, strict=True):
-        points = moments(variant)
-        times = [point.time_s for point in points]
-        visible = VISIBLE * max(sum(found.values()) for found in grown)
-        shown = [part for part in COLOURS if any(part in found for found in grown)] or [
-            Part.UNEXPLAINED
-        ]
-        used.update(part for found in grown for part in found if found[part] > visible)
-        panel.stackplot(
-            times,
-            *([found.get(part, 0) / MIB for found in grown] for part in shown),
-            colors=[COLOURS[part] for part in shown],
-            linewidth=0,
-        )
-        panel.set_xlim(times[0], times[-1] or 1)
-        levels = mark_stages(panel, [(p.time_s, p.stage) for p in points if p.stage])
-        panel.set_title(variant.name, pad=6 + 11 * levels)
+    canvas, panels = new_panels([height_in] * len(tracks), sharey=is_shared)
+    used = set()
+    for panel, track in zip(panels, tracks, strict=True):
+        used.update(draw_stack(panel, track, PARTS.values()))
+        stages = [(point.time_s, point.stage) for point in track.points if point.stage]
+        panel.set_title(track.name, pad=6 + 11 * mark_stages(panel, stages))
         panel.set_ylabel("RSS above\nidle, MiB")
-        panel.yaxis.set_major_formatter(_thousands)
+        panel.yaxis.set_major_formatter(thousands)
     # Set the bottom after all panels are drawn: setting a limit also freezes the top,
     # which the panels may share.
     for panel in panels:
         panel.set_ylim(bottom=0)
     panels[-1].set_xlabel("time, s")
-    _legend(canvas, [(COLOURS[part], part.label) for part in COLOURS if part in used])
+    legend(canvas, [(x.colour, x.label) for x in PARTS.values() if x in used])
     return canvas
-
-
-def _growth_over_time(variant: Variant) -> list[dict[Part, int]]:
-    ledgers = [point.ledger() for point in moments(variant)]
-    return [growth_above(ledgers[0], ledger) for ledger in ledgers]
 
 
 def _prediction(variants: Sequence[Variant]) -> Canvas:
@@ -138,13 +108,13 @@ def _prediction(variants: Sequence[Variant]) -> Canvas:
     panel.set_xscale("log")
     begin, end = panel.get_xlim()
     panel.set_xlim(begin * 0.8, end)
-    panel.xaxis.set_major_formatter(_thousands)
+    panel.xaxis.set_major_formatter(thousands)
     panel.xaxis.set_minor_formatter(_minor_label)
     panel.set_xlabel("RSS, MiB (log scale)")
     is_go = any(stage.capture.go for stages in rows for stage in stages)
     measured = "etcd, measured" if is_go else "miniet, measured"
     bands = [(_BAND, "etcd, predicted range"), (_LIKELY, "etcd, likely value")]
-    _legend(canvas, [*bands, (_MEASURED, measured)])
+    legend(canvas, [*bands, (_MEASURED, measured)])
     return canvas
 
 
@@ -185,18 +155,11 @@ def _growth(variants: Sequence[Variant]) -> Canvas:
         panel.axvline(0, color="black", linewidth=0.7)
         panel.margins(x=0.15)
         panel.set_title(variant.name)
-    panels[-1].xaxis.set_major_formatter(_thousands)
+    panels[-1].xaxis.set_major_formatter(thousands)
     panels[-1].set_xlabel("growth, MiB")
     return canvas
 
 
 def _minor_label(value: float, _: int | None) -> str:
     """Label a log axis at 2, 5, 20, 50, ..., so that every value is near a label."""
-    return _thousands(value, _) if f"{value:e}"[0] in "25" else ""
-
-
-def _legend(canvas: Canvas, entries: Sequence[tuple[str, str]]) -> None:
-    from matplotlib.patches import Patch
-
-    patches = [Patch(facecolor=colour, label=label) for colour, label in entries]
-    canvas.legend(handles=patches, loc="outside lower center", ncols=4)
+    return thousands(value, _) if f"{value:e}"[0] in "25" else ""

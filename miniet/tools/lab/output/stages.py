@@ -3,22 +3,22 @@
 from collections.abc import Callable, Mapping, Sequence
 
 from miniet.common.units import number
-from miniet.diagnosis.doctor.ledger import Ledger
 from miniet.memory.capture import Capture
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
-from miniet.memory.parts import Part
 from miniet.memory.predict.prediction import Prediction
 from miniet.memory.process import ProcessMemory
+from miniet.report.palette import PARTS
+from miniet.report.series import Stack
 from miniet.report.sheet import Column, Scale, Sheet, error_text
 from miniet.tools.lab.labels import stage_label
-from miniet.tools.lab.output.moments import Moment
+from miniet.tools.lab.output.moments import Split
 from miniet.tools.lab.run import Stage, Table, Variant
 
 _STAGE = Column(name="stage", is_text=True)
 
 
-def stage_sheets(variant: Variant) -> list[Sheet]:
+def stage_sheets(variant: Variant, split: Split) -> list[Sheet]:
     """Return the tables of a variant's stages; [] if it has no stages."""
     stages = variant.stages
     if not stages:
@@ -26,7 +26,7 @@ def stage_sheets(variant: Variant) -> list[Sheet]:
     return [
         _counts_sheet(stages),
         _memory_sheet(stages),
-        _accounts_sheet(stages),
+        _accounts_sheet(stages, split),
         _parts_sheet(
             "etcd live heap by component, from the heap profile",
             stages,
@@ -132,15 +132,11 @@ def _memory_sheet(stages: Sequence[Stage]) -> Sheet:
     return _sheet(f"Memory usage, {scale.unit}", stages, columns)
 
 
-def _accounts_sheet(stages: Sequence[Stage]) -> Sheet:
+def _accounts_sheet(stages: Sequence[Stage], split: Split) -> Sheet:
     """Return a table that breaks down RSS at each stage; the rows add up to RSS."""
-    ledgers = [Moment(0, stage.capture).ledger() for stage in stages]
-    resident = [each if each.resident_bytes else Ledger() for each in ledgers]
-    shown = [part for part in Part if any(each.size(part) for each in resident)]
-    parts = [
-        {part.label: each.size(part) for part in shown if each.entries}
-        for each in resident
-    ]
+    stacks = [split(s.capture) if s.capture.process else Stack({}) for s in stages]
+    shown = [part for part in PARTS.values() if any(s.size(part) for s in stacks)]
+    parts = [{p.label: each.size(p) for p in shown if each.shares} for each in stacks]
     return _parts_sheet("Resident memory (RSS)", stages, parts, total="RSS")
 
 

@@ -20,8 +20,7 @@ from miniet.tools.lab.figures import (
 )
 from miniet.tools.lab.labels import stage_label
 from miniet.tools.lab.machine import GIB, Need, stored_bytes
-from miniet.tools.lab.output.moments import captures_of
-from miniet.tools.lab.run import Stage, Variant
+from miniet.tools.lab.run import Stage, Variant, captures_of
 from miniet.tools.lab.runner import Findings, Lab
 from miniet.tools.lab.subject import Subject
 from miniet.tools.lab.tables import in_mib, table

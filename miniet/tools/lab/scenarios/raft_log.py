@@ -25,8 +25,7 @@ from miniet.tools.lab.figures import (
     snapshot_period,
 )
 from miniet.tools.lab.machine import GIB, Need, stored_bytes
-from miniet.tools.lab.output.moments import captures_of
-from miniet.tools.lab.run import Table, Variant
+from miniet.tools.lab.run import Table, Variant, captures_of
 from miniet.tools.lab.runner import Findings, Lab
 from miniet.tools.lab.sawtooth import entries_written, put_across_snapshots
 from miniet.tools.lab.tables import table

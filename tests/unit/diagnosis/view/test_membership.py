@@ -27,14 +27,14 @@ def test_member_is_shown_as_stale_while_a_request_to_it_hangs():
     watched = Watched(a=scraped())
     assert watched.page.status.tone == "good"
     watched.read(10 + GRACE_S - 1, frozen="a")
-    assert (watched.shown, watched.page.problem) == ("a", "")
+    assert (watched.shown, watched.problem) == ("a", "")
     (age,) = watched.read(1, frozen="a").ages
     assert (age.age_s, age.is_stale) == (10 + GRACE_S, True)
     page = watched.page
-    assert page.problem == "No response from a; showing the last reading."
+    assert watched.problem == "No response from a; showing the last reading."
     assert (page.headline, page.status.tone) == ("No current reading of a.", "warning")
     watched.read(a=scraped())
-    assert (watched.shown, watched.page.problem) == ("a", "")
+    assert (watched.shown, watched.problem) == ("a", "")
 
 
 def test_hanging_member_does_not_block_the_page_or_other_members():
@@ -86,11 +86,11 @@ def test_removed_member_leaves_and_added_one_appears(after, shown):
     watched = followed()
     watched.read(**cluster(after, after[:2], unverified="d"))
     assert watched.shown == f"{shown}?"
-    assert watched.page.problem == "Not read yet: d."
+    assert watched.problem == "Not read yet: d."
     assert "d" not in watched.asked
     for _ in range(2):
         watched.read(**cluster(after))
-    assert (watched.shown, watched.page.problem) == (shown, "")
+    assert (watched.shown, watched.problem) == (shown, "")
 
 
 def test_only_the_given_endpoints_are_read_without_the_cluster_option():
@@ -137,7 +137,7 @@ def test_member_behind_a_broken_tunnel_is_read_at_its_own_url():
 @pytest.mark.parametrize("follows", [False, True])
 def test_given_endpoint_that_was_down_at_startup_is_listed_only_once(follows):
     watched = Watched(named="ab", cluster=follows, **cluster("ab", "a", unverified="b"))
-    assert (watched.shown, watched.page.problem) == ("a b?", "Not read yet: b.")
+    assert (watched.shown, watched.problem) == ("a b?", "Not read yet: b.")
     watched.read(**cluster("ab"))
     assert watched.shown == "a b"
 
@@ -157,12 +157,12 @@ def test_member_whose_api_fails_keeps_its_name_and_is_not_healthy():
 
 def test_earlier_finding_is_labelled_stale_once_its_member_is_unreachable():
     watched = Watched(a=scraped(**LARGE_LOG), b=scraped())
-    title = watched.page.findings[0].title
+    title = watched.page.cards[0].title
     assert title in watched.page.headline
     watched.read(b=scraped())
     page = watched.page
     assert page.headline == "No current reading of a. No findings on b."
-    assert (page.findings[0].title, page.findings[0].badges[0].text) == (title, "Stale")
+    assert (page.cards[0].title, page.cards[0].badges[0].text) == (title, "Stale")
     assert [track.name for track in page.tracks] == ["a (stale)", "b"]
 
 

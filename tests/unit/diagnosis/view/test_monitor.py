@@ -28,10 +28,10 @@ def test_timeline_records_a_gap_and_a_restart_for_a_member_outage():
     for _ in range(3):
         watched.read(a=scraped(), b=scraped())
     watched.read(b=scraped())
-    assert "No response from a;" in watched.page.problem
+    assert "No response from a;" in watched.problem
     assert [age.reason for age in watched.read().ages] == ["connection refused"] * 2
     reading = watched.read(b=scraped(), a=scraped(puts=10))
-    assert (watched.page.problem, [m.name for m in reading.members]) == ("", ["a", "b"])
+    assert (watched.problem, [m.name for m in reading.members]) == ("", ["a", "b"])
     events = reading.members[0].diagnosis.timeline.events
     assert {event.kind for event in events} == {EventKind.GAP, EventKind.RESTART}
 

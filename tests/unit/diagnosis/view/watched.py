@@ -14,6 +14,7 @@ from miniet.diagnosis.evidence.model import (
 )
 from miniet.diagnosis.pages.html_page import diagnosis_page
 from miniet.diagnosis.view.monitor import Monitor
+from miniet.diagnosis.view.server import ages_json
 from miniet.memory.health import Health, Member
 from tests.support.report_records import prefix_table
 from tests.unit.diagnosis.doctor.members import on_host, scraped
@@ -93,6 +94,10 @@ class Watched:
     def page(self):
         reading = self.monitor.latest
         return diagnosis_page(reading.members, reading.ages)
+
+    @property
+    def problem(self):
+        return ages_json(self.monitor.latest.ages)["problem"]
 
     @property
     def shown(self):

@@ -3,9 +3,11 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from miniet.diagnosis.doctor.ledger import Ledger
-from miniet.memory.parts import Entry, Method, Part
-from miniet.tools.lab.output.moments import growth_above, moments
+from miniet.diagnosis.pages.ledger import split_capture
+from miniet.memory.parts import Method, Part
+from miniet.report.palette import PARTS
+from miniet.report.series import Share, Stack
+from miniet.tools.lab.output.moments import growth_above, points_of
 from tests.unit.tools.lab.records import MIB, capture, process, variant
 
 
@@ -15,7 +17,10 @@ def drawn_mib(*readings):
         f"{number}": capture(time_s=float(number), process=process(*reading))
         for number, reading in enumerate(readings)
     }
-    return [each.ledger().total_bytes / MIB for each in moments(variant("v", stages))]
+    return [
+        each.stack.total_bytes / MIB
+        for each in points_of(variant("v", stages), split_capture)
+    ]
 
 
 def test_peak_between_two_captures_is_drawn():
@@ -38,21 +43,21 @@ def test_steady_growth_draws_no_extra_peak_points():
     assert drawn_mib((50, 50), (60, 60), (70, 70)) == [50, 60, 70]
 
 
-def ledger(sizes):
-    return Ledger(entries=[Entry(p, n, Method.MEASURED, "") for p, n in sizes.items()])
+def stack(sizes):
+    return Stack({PARTS[p]: Share(n, Method.MEASURED, "") for p, n in sizes.items()})
 
 
 def test_unexplained_growth_is_reduced_by_the_freed_heap_that_was_reused():
-    idle = ledger({Part.RUNTIME: 50, Part.FREED_HEAP: 10})
-    loaded = ledger({Part.RUNTIME: 50, Part.RAFT_LOG: 30, Part.UNEXPLAINED: 12})
-    assert growth_above(idle, loaded) == {Part.RAFT_LOG: 30, Part.UNEXPLAINED: 2}
+    idle = stack({Part.RUNTIME: 50, Part.FREED_HEAP: 10})
+    loaded = stack({Part.RUNTIME: 50, Part.RAFT_LOG: 30, Part.UNEXPLAINED: 12})
+    assert growth_above(idle, loaded) == stack({Part.RAFT_LOG: 30, Part.UNEXPLAINED: 2})
 
 
-LEDGERS = st.dictionaries(st.sampled_from(Part), st.integers(0, 1000)).map(ledger)
+STACKS = st.dictionaries(st.sampled_from(Part), st.integers(0, 1000)).map(stack)
 
 
-@given(LEDGERS, LEDGERS)
+@given(STACKS, STACKS)
 def test_growth_by_category_sums_to_the_total_growth(idle, later):
     grown = growth_above(idle, later)
-    assert sum(grown.values()) == max(later.total_bytes - idle.total_bytes, 0)
-    assert all(size > 0 for size in grown.values())
+    assert grown.total_bytes == max(later.total_bytes - idle.total_bytes, 0)
+    assert all(grown.size(layer) > 0 for layer in grown.shares)

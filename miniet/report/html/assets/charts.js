@@ -1,4 +1,4 @@
-// Draws a lab run's line charts, and the server's structures at the selected stage.
+// Draws the line charts, and the server's structures at the selected stage.
 "use strict";
 
 function showLines(container, { unit, axis, marks, series }) {
@@ -15,13 +15,9 @@ function showLines(container, { unit, axis, marks, series }) {
   const line = { color: themed("quiet"), width: 1, dash: "dot" };
   const common = { automargin: true, zeroline: false, rangemode: "tozero", tickformat: ",~f", nticks: 7 };
   const layout = {
+    ...baseLayout(container),
     height: 300,
     margin: { l: 0, r: 8, t: marks.length ? 22 : 8, b: 0 },
-    paper_bgcolor: themed("card"),
-    plot_bgcolor: themed("card"),
-    font: { family: getComputedStyle(container).fontFamily, size: 11, color: themed("quiet") },
-    showlegend: false,
-    dragmode: matchMedia("(pointer: coarse)").matches ? false : "zoom",
     xaxis: {
       ...common,
       title: { text: axis, standoff: 8 },
@@ -50,7 +46,7 @@ function showAllLines() {
 
 /** Draw the last stage that ended at or before the selected moment. */
 function showStructures() {
-  const stages = selectedTrack()?.points.filter(({ milestone }) => milestone?.inspection) ?? [];
+  const stages = selectedTrack()?.points.filter(({ inspection }) => inspection) ?? [];
   byId("structures").hidden = !stages.length;
   if (!stages.length) return;
   const index = Math.max(
@@ -58,12 +54,12 @@ function showStructures() {
     stages.findLastIndex(({ time }) => time <= selectedPoint().time),
   );
   const choices = stages.map((point) => ({
-    label: point.milestone.name,
+    label: point.stage,
     isPressed: point === stages[index],
     choose: () => selectPoint(point),
   }));
   showChoices(byId("stages"), choices);
-  const inspections = stages.map(({ milestone }) => milestone.inspection);
+  const inspections = stages.map(({ inspection }) => inspection);
   const sizes = inspections.flatMap((each) => Object.values(each).map((part) => part?.size?.miniet_bytes ?? 0));
   drawWritePath(byId("diagram"), inspections[index], {
     previous: inspections[index - 1],

@@ -1,4 +1,4 @@
-// Turns the chart of `timeline.js` into that of a trace: the heap above the backend, with labelled marks.
+// Extends the chart of `timeline.js` for a track with lines: the heap above the backend, with labelled marks.
 "use strict";
 
 const MARK_ROWS = 5;
@@ -88,7 +88,7 @@ function endLabel({ marks }, { name, line, fillcolor, meta: sizes }) {
     .filter(({ rows }) => -rows[name] > VISIBLE_SHARE * Math.max(...sizes))
     .sort((a, b) => a.rows[name] - b.rows[name]);
   if (!mark) return label;
-  const cause = mark.label.replace(/^(\d+)\. .*/, "step $1"); // the demo's steps are too long for the margin
+  const cause = mark.label.replace(/^(\d+)\. .*/, "step $1"); // a lesson's steps are too long for the margin
   const effect = `${asPlotText(cause)} freed ${size(-mark.rows[name])}`;
   return `${label}<br><span style="font-size:11px;color:${themed("quiet")}">\u2003 ${effect}</span>`;
 }
@@ -173,7 +173,7 @@ function narrowed(track) {
 }
 
 /** Add the backend's panel, the legend and the marks. */
-function addTracePanels(track, traces, layout) {
+function addPanels(track, traces, layout) {
   const [unit, ticksuffix] = unitOf(Math.max(...track.lines.flatMap(({ sizes }) => sizes)), true);
   const visible = visibleParts(track.points, peakOf(track.points).total).map(({ label }) => label);
   for (const trace of traces) trace.showlegend = visible.includes(trace.name);
