@@ -16,6 +16,7 @@ from miniet.cli.signals import exit_on_signals
 from miniet.clock import monotonic
 from miniet.common.commands import join
 from miniet.common.system import unsupported
+from miniet.common.table import table_lines
 from miniet.common.terminal import escape
 from miniet.embedded.cluster.member import MINIET
 from miniet.errors import MinietError
@@ -178,12 +179,14 @@ def _print(search: Search, name: str) -> None:
     click.echo(escape(f"{name} ({version}): {count} {source}"))
     if search.added_flags:
         click.echo(f"Added flags: {join(search.added_flags)}")
-    click.echo(f"\n{'Result':15}{'Checks':>6}{'Exercised':>11}  Property")
+    rows = [("Result", "Checks", "Exercised", "Property")]
     for each in search.properties:
-        counts = f"{search.checks[each]:6,}{search.exercises[each]:11,}"
-        click.echo(f"{search.status(each):15}{counts}  {each.value}")
+        text = each.value
         if (reason := search.reason(each)) and reason != TOO_FEW:
-            click.echo(f"{'':34}({escape(reason)})")
+            text += f"\n({escape(reason)})"
+        counts = f"{search.checks[each]:,}", f"{search.exercises[each]:,}"
+        rows.append((search.status(each), *counts, text))
+    click.echo("\n".join(["", *table_lines(rows, "<>><", [13])]))
     if search.seed is not None:
         click.echo(
             "\nExercised: the histories that checked it after a compaction; a pass "

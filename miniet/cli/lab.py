@@ -21,6 +21,7 @@ from miniet.cli.target import choose_endpoint, drop_userinfo
 from miniet.cli.types import Duration
 from miniet.client import NO_CREDENTIALS
 from miniet.common.commands import join
+from miniet.common.table import WIDTH
 from miniet.common.terminal import escape
 from miniet.diagnosis.pages.ledger import split_capture
 from miniet.errors import MinietError
@@ -35,8 +36,6 @@ from miniet.tools.lab.runner import check_run
 from miniet.tools.lab.scenarios import SCENARIOS
 from miniet.tools.lab.subject import Progress
 from miniet.tools.lab.target import PREFIX, Embedded
-
-_WIDTH = 80
 
 
 class ProgressLine:
@@ -62,7 +61,7 @@ class ProgressLine:
 
     def tell(self, paragraph: str) -> None:
         self._bars.console.print(
-            f"\n{fill(escape(paragraph), _WIDTH)}", highlight=False, markup=False
+            f"\n{fill(escape(paragraph), WIDTH)}", highlight=False, markup=False
         )
 
 
@@ -88,7 +87,7 @@ def command() -> None:
 @command.command("list")
 def list_scenarios() -> None:
     """List the experiments, with the memory and disk space they need."""
-    formatter = click.HelpFormatter(width=_WIDTH)
+    formatter = click.HelpFormatter(width=WIDTH)
     formatter.write_dl(
         [
             (

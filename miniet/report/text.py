@@ -9,12 +9,16 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import groupby
 
-from rich.box import Box
 from rich.cells import cell_len
-from rich.console import Console
-from rich.table import Table
-from rich.text import Text
 
+from miniet.common.table import (
+    GAP,
+    WIDTH,
+    bottom_aligned,
+    column_widths,
+    span,
+    table_lines,
+)
 from miniet.common.terminal import escape, escape_lines
 from miniet.common.units import size
 from miniet.report.document import (
@@ -28,13 +32,9 @@ from miniet.report.document import (
 )
 from miniet.report.sheet import Column, Sheet
 
-WIDTH = 80
-_GAP = "  "
 _BAR_WIDTH = 24
 _TEXT_WIDTH_MIN = 24
 """Smallest width of a text column that is wrapped to fit the page."""
-_RULES = Box("    \n    \n -- \n    \n -- \n    \n    \n    \n", ascii=True)
-"""Table borders: only a rule below the headings and one above the total."""
 _QUANTITY = re.compile(r"(?<=\d) (?=(?:B|[KMGT]iB|%)(?!\w))")
 
 
@@ -56,7 +56,7 @@ def _block(block: Block) -> str:
         case Facts(rows):
             return _facts(rows)
         case Command(text):
-            return textwrap.indent(escape_lines(text), _GAP)
+            return textwrap.indent(escape_lines(text), GAP)
         case BarChart():
             return _bar_chart(block)
         case Sheet():
@@ -73,25 +73,15 @@ def _wrap(text: str, width: int) -> list[str]:
     return [line.replace("\u00a0", " ") for line in lines]
 
 
-def _cell(text: str, width: int) -> Text:
-    return Text("\n".join(_wrap(text, width)))
-
-
-def _draw(table: Table) -> str:
-    """Render a table whose cells are wrapped already; never truncate a cell."""
-    console = Console(width=1 << 30, height=1, legacy_windows=False)
-    drawn = "".join(segment.text for segment in console.render(table))
-    return "\n".join(line.rstrip() for line in drawn.splitlines())
+def _cell(text: str, width: int) -> str:
+    return "\n".join(_wrap(text, width))
 
 
 def _facts(rows: Sequence[tuple[str, str]]) -> str:
-    margin = max((cell_len(escape(name)) for name, _ in rows), default=0) + len(_GAP)
-    table = Table.grid(padding=(0, len(_GAP)))
-    for name, text in rows:
-        table.add_row(
-            Text(escape(name)), _cell(text, max(WIDTH - margin, _TEXT_WIDTH_MIN))
-        )
-    return _draw(table)
+    margin = max((cell_len(escape(name)) for name, _ in rows), default=0) + len(GAP)
+    width = max(WIDTH - margin, _TEXT_WIDTH_MIN)
+    cells = [(escape(name), _cell(text, width)) for name, text in rows]
+    return "\n".join(table_lines(cells, "<<"))
 
 
 def _bar_chart(chart: BarChart) -> str:
@@ -102,12 +92,12 @@ def _bar_chart(chart: BarChart) -> str:
         percent = "" if chart.is_comparison else f"{share:4.0%}"
         drawn = ("#" if bar.is_measured else "~") * round(share * _BAR_WIDTH)
         lines.append(
-            f"{_GAP}{bar.label:{margin}} {size(bar.size_bytes):>10} {percent} "
+            f"{GAP}{bar.label:{margin}} {size(bar.size_bytes):>10} {percent} "
             f"{drawn:{_BAR_WIDTH}} {bar.note}".rstrip()
         )
     is_labelled = any(bar.note for bar in chart.bars)
     if len({bar.is_measured for bar in chart.bars}) > 1 and not is_labelled:
-        lines.append(f"{_GAP}(# measured or counted, ~ estimated)")
+        lines.append(f"{GAP}(# measured or counted, ~ estimated)")
     return "\n".join(map(escape, lines))
 
 
@@ -148,55 +138,45 @@ def _parts(sheet: Sheet) -> Iterator[Sheet]:
 
 def _width_min(sheet: Sheet) -> int:
     widths = _natural_widths(sheet)
-    return sum(
-        min(width, _TEXT_WIDTH_MIN) if column.is_text else width
-        for column, width in zip(sheet.columns, widths, strict=True)
-    ) + len(_GAP) * (len(widths) - 1)
+    pairs = zip(sheet.columns, widths, strict=True)
+    return span([min(n, _TEXT_WIDTH_MIN) if each.is_text else n for each, n in pairs])
 
 
 def _table(sheet: Sheet) -> str:
     widths = _natural_widths(sheet)
     _narrow(sheet.columns, widths)
-    table = Table(box=_RULES, show_edge=False, padding=(0, 1, 0, 0), pad_edge=False)
-    for column, width in zip(sheet.columns, widths, strict=True):
-        heading = _cell(column.name, width)
-        table.add_column(
-            heading, justify="left" if column.is_text else "right", min_width=width
-        )
-    for number, row in enumerate(sheet.rows, 1):
-        precedes_total = sheet.has_total and number == len(sheet.rows) - 1
-        table.add_row(*map(_cell, row, widths), end_section=precedes_total)
-    # rich has no headings that span columns.
-    groups = _group_heads(sheet.columns, widths).rstrip()
-    return f"{groups}\n{_draw(table)}" if groups else _draw(table)
+    header = bottom_aligned([*map(_cell, (c.name for c in sheet.columns), widths)])
+    cells = [[*map(_cell, row, widths)] for row in sheet.rows]
+    drawn = [*map(max, widths, column_widths([header, *cells]))]
+    rule = "-" * span(drawn)
+    rows: list[Sequence[str]] = [header, rule, *cells]
+    if sheet.has_total and len(cells) > 1:
+        rows.insert(-1, rule)
+    if groups := _group_heads(sheet.columns, widths).rstrip():
+        rows.insert(0, groups)
+    alignments = "".join("<" if column.is_text else ">" for column in sheet.columns)
+    return "\n".join(table_lines(rows, alignments, drawn))
 
 
 def _natural_widths(sheet: Sheet) -> list[int]:
     """Return the column widths at which no cell and no heading is wrapped."""
-    widths = [
-        max(1, cell_len(column.name), *(cell_len(row[position]) for row in sheet.rows))
-        for position, column in enumerate(sheet.columns)
-    ]
+    widths = column_widths([[each.name or " " for each in sheet.columns], *sheet.rows])
     for group, positions in _groups(sheet.columns):
-        lacking = len(group) - _span(positions, widths)
+        lacking = len(group) - span(widths[positions])
         if group and lacking > 0:
-            widths[positions[0]] += lacking
+            widths[positions.start] += lacking
     return widths
 
 
-def _groups(columns: Sequence[Column]) -> Iterator[tuple[str, list[int]]]:
+def _groups(columns: Sequence[Column]) -> Iterator[tuple[str, slice]]:
     for group, found in groupby(enumerate(columns), lambda pair: pair[1].group):
-        yield group, [position for position, _ in found]
-
-
-def _span(positions: Sequence[int], widths: Sequence[int]) -> int:
-    gaps = len(_GAP) * (len(positions) - 1)
-    return sum(widths[position] for position in positions) + gaps
+        positions = [position for position, _ in found]
+        yield group, slice(positions[0], positions[-1] + 1)
 
 
 def _narrow(columns: Sequence[Column], widths: list[int]) -> None:
     """Make the widest text columns narrower until the table fits the page."""
-    while (too_much := _span(range(len(widths)), widths) - WIDTH) > 0:
+    while (too_much := span(widths) - WIDTH) > 0:
         texts = [at for at, column in enumerate(columns) if column.is_text]
         widest = max(texts, key=lambda at: widths[at], default=None)
         if widest is None or widths[widest] <= _TEXT_WIDTH_MIN:
@@ -205,6 +185,6 @@ def _narrow(columns: Sequence[Column], widths: list[int]) -> None:
 
 
 def _group_heads(columns: Sequence[Column], widths: Sequence[int]) -> str:
-    return _GAP.join(
-        f"{group:^{_span(positions, widths)}}" for group, positions in _groups(columns)
+    return GAP.join(
+        f"{group:^{span(widths[positions])}}" for group, positions in _groups(columns)
     )

@@ -1,18 +1,18 @@
 """Renders sections of rows for an 80-column terminal, or for a notebook."""
 
 import textwrap
-import unicodedata
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import singledispatch
 from html import escape as escape_html
 from typing import Final
 
+from rich.cells import cell_len
+
+from miniet.common.table import WIDTH, column_widths, span, table_lines
 from miniet.common.terminal import escape
 
-_WIDTH: Final = 80
 _INDENT: Final = "  "
-_GAP: Final = "  "
 _TITLE_WIDTH: Final = 12
 _SIZE_WIDTH: Final = 9
 _KEY_WIDTH_MIN: Final = 20
@@ -59,12 +59,12 @@ def text(value: object) -> str:
     if isinstance(page, Section):
         return _section_text(page)
     sizes = "".join(name.rjust(_SIZE_WIDTH) for name in _SIZE_NAMES)
-    legend = f"estimated memory in{sizes}".rjust(_WIDTH - len(page.scope))
+    legend = f"estimated memory in{sizes}".rjust(WIDTH - len(page.scope))
     lines = [escape(page.heading), page.scope + legend]
     for section in page.sections:
         lines += [_section_text(section), ""]
     for note in page.notes:
-        lines += textwrap.wrap(escape(note), _WIDTH)
+        lines += textwrap.wrap(escape(note), WIDTH)
     return "\n".join(lines).rstrip()
 
 
@@ -74,21 +74,21 @@ def _section_text(section: Section) -> str:
 
 def _section(section: Section) -> Iterator[str]:
     title = section.title.ljust(_TITLE_WIDTH) if section.title else ""
-    heading = _shortened(title + escape(section.summary), _WIDTH)
+    heading = _shortened(title + escape(section.summary), WIDTH)
     sizes = "".join(each.rjust(_SIZE_WIDTH) for each in section.sizes or ())
-    if len(heading) + len(sizes) > _WIDTH:
+    if len(heading) + len(sizes) > WIDTH:
         yield heading
         heading = ""
-    yield heading + sizes.rjust(_WIDTH - len(heading))
-    rows = list(table_lines(section))
+    yield heading + sizes.rjust(WIDTH - len(heading))
+    rows = section_rows(section)
     if section.omitted:
         rows.insert(0 if section.is_omitted_first else len(rows), section.omitted)
     for line in (*section.facts, *rows):
         yield _INDENT + line
 
 
-def table_lines(section: Section) -> Iterator[str]:
-    """Yield the rows of a section, in aligned columns."""
+def section_rows(section: Section) -> list[str]:
+    """Return the rows of a section, in aligned columns."""
     columns = [
         (kind, [escape(cell) for cell in cells])
         for kind, cells in zip(
@@ -97,41 +97,27 @@ def table_lines(section: Section) -> Iterator[str]:
         if any(cells)
     ]
     kinds = [kind for kind, _ in columns]
-    widths = [max(map(_width, cells)) for _, cells in columns]
-    excess = len(_INDENT) + sum(widths) + len(_GAP) * (len(widths) - 1) - _WIDTH
+    rows = [*zip(*(cells for _, cells in columns), strict=True)]
+    widths = column_widths(rows)
+    excess = len(_INDENT) + span(widths) - WIDTH
     for kind, least in (("w", _WRAPPED_WIDTH_MIN), ("k", _KEY_WIDTH_MIN), ("w", 20)):
         if kind in kinds and excess > 0:
             column = kinds.index(kind)
             taken = max(0, min(excess, widths[column] - least))
             widths[column] -= taken
             excess -= taken
-    for row in zip(*(cells for _, cells in columns), strict=True):
-        yield from _row(row, kinds, widths)
+    fitted = [[*map(_fitted, row, kinds, widths)] for row in rows]
+    return table_lines(fitted, "".join(kinds), widths)
 
 
-def _row(row: tuple[str, ...], kinds: list[str], widths: list[int]) -> Iterator[str]:
-    line = ""
-    for cell, kind, width in zip(row, kinds, widths, strict=True):
-        if kind == "w":
-            for part in textwrap.wrap(cell, width) or [""]:
-                yield line + part
-                line = " " * _width(line)
-            return
-        shown = _shortened(cell, width)
-        padding = " " * (width - _width(shown))
-        line += (padding + shown if kind == ">" else shown + padding) + _GAP
-    yield line
-
-
-def _width(cell: str) -> int:
-    """Return an upper bound on the terminal columns that `cell` takes."""
-    return len(cell) + sum(unicodedata.east_asian_width(char) in "WF" for char in cell)
+def _fitted(cell: str, kind: str, width: int) -> str:
+    return textwrap.fill(cell, width) if kind == "w" else _shortened(cell, width)
 
 
 def _shortened(cell: str, width: int) -> str:
     """Cut the middle out of a long cell, since keys tend to differ at their ends."""
     shown, kept = cell, width - len("...")
-    while _width(shown) > width:
+    while cell_len(shown) > width:
         shown = f"{cell[: kept // 2]}...{cell[len(cell) - (kept + 1) // 2 :]}"
         kept -= 1
     return shown

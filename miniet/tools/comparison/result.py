@@ -4,10 +4,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from textwrap import fill
 
+from miniet.common.table import WIDTH, bottom_aligned, column_widths, span, table_lines
 from miniet.common.terminal import escape
 from miniet.common.units import MIB
 from miniet.memory.structures import ON_HEAP, NodeSizes, Sizes
-from miniet.tools.comparison.table import WIDTH, Row, table
 
 OTHER = "other live objects"
 GARBAGE = "garbage and runtime"
@@ -17,6 +17,7 @@ TEMPORARY = "peak of temporary objects"
 _TOTAL = "total (RSS)"
 _STACKS = "  of which stacks"
 _IN_USE = "  of which in use"
+_HEADING_WIDTH_MAX = 16
 _SHOWN_BYTES_MIN = MIB // 2
 _SHOWN_STACK_BYTES_MIN = 4 * MIB  # an empty etcd has about 1 MiB
 
@@ -132,9 +133,34 @@ class MemoryComparison:
         if not on_etcd:
             rows += _count_rows(on_node)
         names = [escape(stage.name) for stage in self.stages]
-        text = table(f"etcd {self.version}, MiB", names, rows)
+        text = _table(f"etcd {self.version}, MiB", names, rows)
         notes = "\n".join(map(_wrapped, self.summary.split("\n")))
         return f"{text}\n\n{notes}".rstrip()
+
+
+Row = Sequence[str]
+"""A label with a cell for each stage, or the title of a section."""
+
+
+def _table(title: str, names: Sequence[str], rows: Sequence[Row]) -> str:
+    """Return the table. Stages that do not fit continue in another table below it."""
+    header = [title, *(fill(name, _HEADING_WIDTH_MAX) for name in names)]
+    widths = column_widths([header, *(r for r in rows if not isinstance(r, str))])
+    parts: list[list[int]] = []
+    for column in range(1, len(widths)):
+        if not parts or span([widths[n] for n in (*parts[-1], column)]) > WIDTH:
+            parts.append([0])
+        parts[-1].append(column)
+    tables = []
+    for part in parts:
+        shown = (
+            row if isinstance(row, str) else [row[n] for n in part] for row in rows
+        )
+        headings = bottom_aligned([header[n] for n in part])
+        tables.append(
+            "\n".join(table_lines([headings, *shown], "<" + ">" * len(names)))
+        )
+    return "\n\n".join(tables)
 
 
 def _wrapped(note: str) -> str:
@@ -213,11 +239,11 @@ def _count_rows(readings: Sequence[NodeReading | EtcdReading]) -> list[Row]:
         "watchers": [each.watcher_count for each in readings],
     }
     rows = [
-        (f"  {name}", ["?" if count is None else f"{count:,}" for count in row])
+        (f"  {name}", *("?" if count is None else f"{count:,}" for count in row))
         for name, row in counts.items()
         if set(row) not in ({0}, {None})
     ]
-    return [("Counts", ()), *rows] if rows else []
+    return ["Counts", *rows] if rows else []
 
 
 def _by_name(
@@ -232,9 +258,9 @@ def _section(title: str, values: _Values, coarse: Sequence[str] = ()) -> Iterato
     An unknown size prints as "?". A platform without /proc lacks the RSS, its peak and
     the mapped backend, so those rows are omitted if no stage has a value.
     """
-    yield title, ()
+    yield title
     for name, sizes in values.items():
         mark = "~" if name in coarse else ""
         cells = ["?" if each is None else f"{mark}{each / MIB:.1f}" for each in sizes]
         if set(cells) != {"?"} or name not in (MAPPED, _TOTAL, PEAK):
-            yield f"  {name}", cells
+            yield f"  {name}", *cells

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from miniet import MemoryTrace, Server
 from miniet.client import SlowClient
 from miniet.common.compiled import restart_interpreted
+from miniet.common.table import table_lines
 from miniet.pb import rpc_pb2
 from miniet.tools.demo.tracing import trace_only_marks
 
@@ -188,12 +189,12 @@ def measure(prepare: Callable[[Server], None] = lambda etcd: None) -> list[Resul
 
 
 def table(results: list[Result]) -> str:
-    lines = [
-        f"{'Structure':10}  {'Grows with':23}{'KiB':>9}  {'Freed by':23}{'KiB':>9}"
-    ]
+    rows = [["Structure", "Grows with", "KiB", "Freed by", "KiB"]]
     for result in results:
-        cells = (f"{label:23}{size / 1024:+9,.0f}" for label, size in result.changes)
-        lines.append(f"{result.name:10}  {'  '.join(cells)}")
+        rows.append([result.name])
+        for label, size in result.changes:
+            rows[-1] += label, f"{size / 1024:+,.0f}"
+    lines = table_lines(rows, "<<><>", (10, 23, 7, 23, 7))
     lines.append(
         f"This server has --snapshot-catchup-entries={CATCHUP_ENTRIES}; "
         "etcd's default is 5,000."

@@ -9,7 +9,7 @@ from miniet import Server
 from miniet.common.units import counted, size
 from miniet.memory.components import Component
 from miniet.memory.inspection import layout
-from miniet.memory.inspection.render import table_lines
+from miniet.memory.inspection.render import section_rows
 from miniet.memory.traced import Line
 from miniet.tools.demo.five_structures import CATCHUP_ENTRIES, STRUCTURES, new_server
 from miniet.tools.demo.tracing import trace_only_marks
@@ -33,29 +33,29 @@ def _raft_log(etcd: Server) -> list[str]:
     log = etcd.inspect(limit=3).raft_log
     assert log is not None
     summary = f"entries {log.first_index} to {log.last_index}; the newest:"
-    return [summary, *table_lines(layout.raft_log_section(log))]
+    return [summary, *section_rows(layout.raft_log_section(log))]
 
 
 def _key_index(etcd: Server) -> list[str]:
     section = layout.index_section(etcd.inspect("/k/000").index)
-    return [f"{section.summary}; the first key:", *table_lines(section)]
+    return [f"{section.summary}; the first key:", *section_rows(section)]
 
 
 def _backend(etcd: Server) -> list[str]:
     section = layout.backend_section(etcd.inspect(limit=2).backend)
     pages = section.facts[0].removesuffix(" in miniet")
-    return [f"{section.summary}; {pages}", *table_lines(section)]
+    return [f"{section.summary}; {pages}", *section_rows(section)]
 
 
 def _leases(etcd: Server) -> list[str]:
     section = layout.leases_section(etcd.inspect(limit=3).leases)
     order = "; from the top of the heap:" if section.rows else ""
-    return [section.summary + order, *table_lines(section)]
+    return [section.summary + order, *section_rows(section)]
 
 
 def _watchers(etcd: Server) -> list[str]:
     section = layout.watchers_section(etcd.inspect().watchers)
-    return [*table_lines(section)] or ["no watchers"]
+    return section_rows(section) or ["no watchers"]
 
 
 def _responses(etcd: Server) -> list[str]:

@@ -8,13 +8,14 @@ from textwrap import wrap
 
 from rich.cells import cell_len
 
+from miniet.common.table import GAP, WIDTH, column_widths, span, table_lines
 from miniet.common.terminal import escape
 from miniet.trace.data.key_table import NEW_KEYS, SIZES, KeyRow, key_notes
 from miniet.trace.data.marks import Mark
 from miniet.trace.data.samples import Sample, Samples
 
 HEADER = ("Component", "Growth", "Maximum")
-_WIDTH, _SHAPE_WIDTH, _KEY_SHAPE_WIDTH = 80, 30, 10
+_SHAPE_WIDTH, _KEY_SHAPE_WIDTH = 30, 10
 _OWN_MARKS_MAX = 15
 _FILLER = "\0"
 _BARS, _ASCII_BARS = "▁▂▃▄▅▆▇█", "_.:-=+*#"
@@ -40,8 +41,7 @@ def component_lines(
     table += [(r.name, r.growth, r.maximum, _shape(times_s, r.sizes)) for r in rows]
     if marks:
         table.append(("marks", "", "", _marks(samples.all, marks)))
-    lines = [f"{name:<21}{a:>13}{b:>14}  {shape}" for name, a, b, shape in table]
-    return [*lines, *wrapped(_legend(marks))]
+    return [*table_lines(table, "<>><", (21, 11, 12)), *wrapped(_legend(marks))]
 
 
 def _legend(marks: Sequence[Mark]) -> list[str]:
@@ -61,15 +61,16 @@ def key_lines(rows: Sequence[KeyRow]) -> list[str]:
     for row in rows:
         figures = (row.figures[column] for column in columns)
         table.append(["" if text in ("0", "0 B") else text for text in figures])
-    widths = [2 + max(map(len, column)) for column in zip(*table, strict=True)]
-    shape_width = max(min(_KEY_SHAPE_WIDTH, _WIDTH - sum(widths) - len("Keys ")), 2)
+    free = WIDTH - span([0, *column_widths(table)])
+    shape_width = max(min(_KEY_SHAPE_WIDTH, free - len("Keys ")), 2)
     for row in rows:
         times_s, counts = [t for t, _ in row.points], [n for _, n in row.points]
         shapes.append(f" {_shape(times_s, counts, shape_width)}".rstrip())
-    room = min(max(map(cell_len, names)), _WIDTH - sum(widths) - max(map(len, shapes)))
+    room = min(max(map(cell_len, names)), free - max(map(len, shapes)))
     lines = []
-    for name, cells, shape in zip(names, table, shapes, strict=True):
-        line = " " * room + "".join(map(str.rjust, cells, widths)) + shape
+    aligned = table_lines(table, ">" * len(columns))
+    for name, cells, shape in zip(names, aligned, shapes, strict=True):
+        line = " " * room + f"{GAP}{cells}".ljust(WIDTH - free) + shape
         if line[: cell_len(name) + 2].isspace():
             lines.append(name + line[cell_len(name) :])
         else:
@@ -86,7 +87,7 @@ def wrapped(paragraphs: Sequence[str]) -> Iterator[str]:
         # If the text has wide characters, wrap one column earlier. A line can end
         # between a wide character and its filler, and is then one column wider than
         # textwrap assumes.
-        width = _WIDTH - (filled != text)
+        width = WIDTH - (filled != text)
         for line in wrap(filled, width, subsequent_indent="  ", break_on_hyphens=False):
             yield line.replace(_FILLER, "")
 
