@@ -69,6 +69,11 @@ class Step:
     lacks_limit: bool = False
     """Whether the step advises a higher memory limit but states no size. It is replaced
     once the size is known."""
+    retention_s: float | None = None
+    """The history retention that the step sets, if it sets one."""
+    warns_of_quota: bool = False
+    """Whether the step is advised because history at the peak write rate does not fit
+    the quota."""
 
     def __post_init__(self) -> None:
         if self.how is How.START_WITH:
@@ -137,6 +142,16 @@ class Finding:
         """
         is_restart = (self.kind, self.confidence) == ("oom-kill", Confidence.POSSIBLE)
         return Confidence.CERTAIN if is_restart else self.confidence
+
+    @property
+    def warns_of_quota(self) -> bool:
+        """Whether the finding warns that history may fill the quota."""
+        return any(step.warns_of_quota for step in self.steps)
+
+    @property
+    def retention_s(self) -> float | None:
+        """The history retention that the steps set, if they set one."""
+        return next(filter(None, (step.retention_s for step in self.steps)), None)
 
     @property
     def command(self) -> str:

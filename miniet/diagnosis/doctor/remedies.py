@@ -52,7 +52,10 @@ class Change:
     text: str
     settings: Settings = field(default_factory=dict)
     reason: str = ""
-    """Why the change is needed. It is printed in the finding's opening paragraph."""
+    """Why the history does not fit the quota, if it does not. It is printed in the
+    finding's opening paragraph."""
+    retention_s: float | None = None
+    """The history retention in `settings`."""
     warning: Step | None = None
     """What else to do, because the change alone may not be enough."""
 
@@ -115,7 +118,7 @@ def regular_compaction(
         # Always set the mode. In revision mode, etcd would read the duration as a
         # huge number of revisions, and never compact.
         flags = {"auto-compaction-mode": "periodic", _RETENTION: value}
-        change = replace(change, settings=flags)
+        change = replace(change, settings=flags, retention_s=fitting.seconds)
     elif count := revision_count(case):
         text = (
             f"etcd keeps {counted(count, 'revision')} of history. If they span over "
@@ -158,7 +161,11 @@ def _why_flags(case: Case, seconds: float) -> str:
 def apply(case: Case, *changes: Change | None) -> list[Step]:
     """Return the steps that make all changes with a single restart at the end."""
     given = [change for change in changes if change]
-    advice = [by_hand(each.text) for each in given if each.text and not each.settings]
+    advice = [
+        Step(How.BY_HAND, each.text, warns_of_quota=bool(each.reason))
+        for each in given
+        if each.text and not each.settings
+    ]
     advice += [each.warning for each in given if each.warning]
     settings = {name: v for change in given for name, v in change.settings.items()}
     if not settings:
@@ -166,7 +173,14 @@ def apply(case: Case, *changes: Change | None) -> list[Step]:
     first, *others = change_settings(case, settings)
     sentences = [*(each.text for each in given if each.settings), first.precondition]
     others = [replace(step, precondition="Together with that:") for step in others]
-    return [*advice, replace(first, precondition=" ".join(sentences).strip()), *others]
+    retention_s = next(filter(None, (each.retention_s for each in given)), None)
+    first = replace(
+        first,
+        precondition=" ".join(sentences).strip(),
+        retention_s=None if first.how is How.BY_HAND else retention_s,
+        warns_of_quota=any(each.reason for each in given if each.settings),
+    )
+    return [*advice, first, *others]
 
 
 def is_stopped(case: Case) -> bool:

@@ -1,12 +1,10 @@
 """Estimate how much history etcd keeps, and choose a retention that fits its quota."""
 
-import re
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from math import ceil, log2
 
-from miniet.common.units import MIB, duration, parse_seconds, rough_size, size
+from miniet.common.units import MIB, duration, rough_size, size
 from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.finding import Finding, How, Step
 from miniet.diagnosis.doctor.rates import peak_growth
@@ -31,8 +29,6 @@ _REVISIONS_S = 300  # the time between two compactions in revision mode
 QUOTA_BYTES_MAX = 8 << 30
 """The largest quota that etcd's documentation recommends."""
 _RETENTIONS_S = (HOUR_S, 1800, 900, 600, SHORTEST_S)
-_SETTING = re.compile(r"compaction.?retention\W+(\d[\w.]*)", re.IGNORECASE)
-"""Matches the retention in a flag, an environment variable or a config file."""
 _AT_PEAK = "at the peak write rate"
 
 
@@ -79,7 +75,10 @@ class Retention:
             risk += " If that much does not fit the quota, the backend fills again."
         else:
             return None
-        return Step(How.BY_HAND, self.quota_advice, precondition=risk)
+        warns = bool(self.needed_quota_bytes)
+        return Step(
+            How.BY_HAND, self.quota_advice, precondition=risk, warns_of_quota=warns
+        )
 
 
 def retention_s(case: Case) -> float | None:
@@ -109,25 +108,12 @@ def revision_count(case: Case) -> int:
 
 def advised_retention_s(case: Case, findings: Sequence[Finding]) -> float | None:
     """Return the retention once the findings' steps are done."""
-    return next(filter(None, map(_retention_in, findings)), retention_s(case))
-
-
-def warns_of_quota(finding: Finding) -> bool:
-    """Return whether a finding warns that history may fill the quota."""
-    texts = (*finding.evidence, *(step.precondition for step in finding.steps))
-    return any(_AT_PEAK in text for text in texts)
+    return next(filter(None, (f.retention_s for f in findings)), retention_s(case))
 
 
 def retention_rank(finding: Finding) -> tuple[bool, float]:
     """Return a sort key that puts quota warnings first, shortest retention first."""
-    return not warns_of_quota(finding), _retention_in(finding) or HOUR_S
-
-
-def _retention_in(finding: Finding) -> float | None:
-    found = _SETTING.search(finding.command)
-    with suppress(ValueError):
-        return parse_seconds(found[1], HOUR_S) if found else None
-    return None
+    return not finding.warns_of_quota, finding.retention_s or HOUR_S
 
 
 def fitting_retention(
@@ -201,7 +187,7 @@ def growth_note(case: Case, findings: Sequence[Finding]) -> str:
     # Once the member has run for a whole cycle, its backend shows what history takes.
     if not (retention and 0 < facts.uptime_s < kept_s(case, retention)):
         return ""
-    if any(f.kind in ("no-space", "quota") or warns_of_quota(f) for f in findings):
+    if any(f.kind in ("no-space", "quota") or f.warns_of_quota for f in findings):
         return ""  # live keys fill the backend, or the steps cover the history
     # The mean is a lower bound on the peak: enough to warn, but not to size anything.
     mean = min(facts.history_bytes, facts.put_bytes) / facts.uptime_s

@@ -198,7 +198,9 @@ class Space:
         steps = [*shrink, *_check_size(case, most), *changes, *clear]
         if retention and retention.settings:
             otherwise = f"Skip this if you set the flags above. {retention.text}"
-            steps += remedies.apply(case, Change(otherwise, retention.settings))
+            steps += remedies.apply(
+                case, replace(retention, text=otherwise, warning=None)
+            )
         return steps
 
     def _retention(self) -> Change | None:

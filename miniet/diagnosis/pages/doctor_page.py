@@ -7,7 +7,6 @@ from miniet.diagnosis.doctor.diagnosis import Diagnosis
 from miniet.diagnosis.doctor.finding import Confidence, Finding, How, Severity
 from miniet.diagnosis.doctor.ledger import rough_part
 from miniet.diagnosis.doctor.limit import limit_text
-from miniet.diagnosis.doctor.retention import warns_of_quota
 from miniet.diagnosis.pages.ledger import container_blocks, stack_of
 from miniet.diagnosis.pages.limit import (
     flags_text,
@@ -103,7 +102,7 @@ def doctor_page(
     others = []
     for number, finding in enumerate(findings, 1):
         title = numbered_title(number, finding)
-        is_needed = finding.kind == "unexplained" or warns_of_quota(finding)
+        is_needed = finding.kind == "unexplained" or finding.warns_of_quota
         if number <= WHOLE_COUNT or is_needed or not is_brief:
             blocks.append(Heading(title))
             blocks += finding_blocks(finding, capture, is_brief=is_brief)
