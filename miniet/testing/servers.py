@@ -2,7 +2,6 @@
 
 import json
 import re
-import signal
 import socket
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
@@ -11,10 +10,11 @@ from pathlib import Path
 from miniet.client import ClientError, EtcdClient
 from miniet.client.endpoint import without_userinfo
 from miniet.common.directories import TemporaryDirectory
-from miniet.common.private_files import open_private
+from miniet.embedded.cluster.member import Member
 from miniet.embedded.cluster.ports import free_ports, release_ports
-from miniet.embedded.processes.process import Process, ProcessGroup
+from miniet.embedded.processes.process import ProcessGroup
 from miniet.errors import MinietError
+from miniet.server.errors import StartError
 from miniet.testing.api import Restart
 from miniet.testing.embedded_host import EXIT_S
 from miniet.testing.properties import CrashError, UndecidedError
@@ -24,7 +24,6 @@ from miniet.testing.targets import UNUSED_KEY, is_empty
 START_S_MAX = 20.0
 _DATA_BYTES = 512 << 20
 _LINE_CHARACTERS_MAX = 200
-_FATAL = re.compile(r'"level":"(fatal|panic)"|^panic: | [CF] \| |not defined|^Error')
 _FORBIDDEN = re.compile(
     r"--?(config-file|data-dir|wal-dir|name|endpoints?|force-new-cluster|proxy"
     r"|(listen|advertise|initial-advertise|discovery|auto-compaction)(-[\w-]+)?"
@@ -67,7 +66,7 @@ def new_server(command: Sequence[str]) -> Iterator[ServerProcess]:
         ports = free_ports(2)
         stack.callback(release_ports, ports)
         server = ServerProcess(command, directory, *ports)
-        stack.callback(server.stop, signal.SIGKILL)
+        stack.callback(server.stop, is_crash=True)
         server.start()
         if not is_empty(server.client()):
             raise CommandError(
@@ -87,7 +86,6 @@ class ServerProcess:
         url, peer_url = (f"http://127.0.0.1:{each}" for each in (port, peer_port))
         self._command = [
             *command,
-            f"--data-dir={directory / 'data'}",
             f"--listen-client-urls={url}",
             f"--advertise-client-urls={url}",
             f"--listen-peer-urls={peer_url}",
@@ -95,9 +93,8 @@ class ServerProcess:
             f"--initial-cluster=default={peer_url}",
         ]
         self._port = port
-        self._log = directory / "output"
+        self._directory = directory
         self._running = ExitStack()
-        self._process: Process | None = None
         self._client: EtcdClient | None = None
 
     def client(self) -> EtcdClient:
@@ -110,20 +107,29 @@ class ServerProcess:
         # wrapper script.
         group = ProcessGroup()
         self._running.callback(group.close)
+        member = self._member = Member(
+            "server",
+            self._command,
+            f"127.0.0.1:{self._port}",
+            self._directory,
+            {},
+            group.id,
+            can_serve=lambda _: True,
+        )
+        self._running.callback(member.kill)
         try:
-            with open_private(self._log, "wb") as log:
-                process = self._process = Process(self._command, group.id, output=log)
-        except MinietError as error:
+            member.spawn()
+        except StartError as error:
             reason = getattr(error.__cause__, "strerror", error)
             raise CommandError(f"cannot run {self._command[0]}: {reason}") from None
-        if process.wait_until(self._connect, START_S_MAX):
-            return
-        if not process.is_running:
-            raise CommandError(self._ending())
-        raise CommandError(
-            f"the server did not respond on its --listen-client-urls within "
-            f"{START_S_MAX:g} s; its last output: {self._last_line()}"
-        )
+        try:
+            member.wait_serving(self._connect, START_S_MAX)
+        except StartError:
+            raise CommandError(
+                self.last_output(0)
+                or f"the server did not respond on its --listen-client-urls within "
+                f"{START_S_MAX:g} s; its last output: {self._last_line()}"
+            ) from None
 
     def _connect(self) -> bool:
         try:
@@ -140,41 +146,32 @@ class ServerProcess:
         self._client = self._running.enter_context(client)
         return True
 
-    def stop(self, number: signal.Signals) -> None:
+    def stop(self, *, is_crash: bool) -> None:
         with self._running:
-            if self._client is not None and number != signal.SIGKILL:
-                self._client.close()  # a graceful stop waits for open connections
-            if self._process is not None:
-                self._process.end(number)
+            if not is_crash:
+                self.client().close()  # a graceful stop waits for open connections
+                self._member.stop()
 
     def restart(self, request: Restart) -> None:
-        assert self._process is not None
-        if not self._process.is_running:
-            raise CrashError(self._ending())
-        self.stop(signal.SIGKILL if request.kill else signal.SIGTERM)
+        if ending := self.last_output(0):
+            raise CrashError(ending)
+        self.stop(is_crash=request.kill)
         try:
             self.start()
         except CommandError as error:
-            if self._process.is_running:
-                raise UndecidedError(request, str(error)) from None
-            raise CrashError(str(error)) from None
+            if self.last_output(0):
+                raise CrashError(str(error)) from None
+            raise UndecidedError(request, str(error)) from None
 
-    def last_output(self) -> str | None:
-        assert self._process is not None
-        return self._ending() if self._process.wait(EXIT_S) else None
-
-    def _ending(self) -> str:
-        assert self._process is not None
-        return f"the server {self._process.ending}: {self._last_line()}"
+    def last_output(self, wait_s: float = EXIT_S) -> str | None:
+        """Describe how the server exited; None if it does not exit by itself."""
+        if not self._member.has_crashed(wait_s):
+            return None
+        return f"the server {self._member.state.partition(':')[0]}: {self._last_line()}"
 
     def _last_line(self) -> str:
-        """Return the log line with the fatal error, or else the last line.
-
-        The fatal error is not always last, because a stack trace may follow it.
-        """
-        text = self._log.read_text(errors="replace")
-        lines = [line.strip() for line in text.splitlines() if line.strip()]
-        line = next(filter(_FATAL.search, lines), lines[-1] if lines else "(none)")
+        """Return the message in the log's fatal error, or else in its last line."""
+        line = self._member.exit_line()
         with suppress(ValueError, KeyError, TypeError):
             entry = json.loads(line)
             line = (

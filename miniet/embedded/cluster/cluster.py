@@ -472,6 +472,7 @@ class Cluster:
             environment,
             process_group,
             lambda member: member in self._majority(),
+            has_pipe=is_miniet(self._command),
             clients=clients,
             faults=faults,
             peer_endpoint=f"127.0.0.1:{listen_port}",

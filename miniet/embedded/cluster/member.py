@@ -41,9 +41,9 @@ _UNBLOCK_S = 5.0
 `_unblock_startup`. etcd itself retries its startup proposal every 7 s."""
 _REASON_CHARACTERS_MAX = 300
 _EXIT_REASON = re.compile(
-    r"^(panic|fatal error|Error): "  # printed before a stack trace or usage text
+    r"^(panic: |fatal error: |Error\b)"  # printed before a stack trace or usage text
     r"|^(flag provided|flag needs|bad flag|invalid (boolean )?value) "
-    r'|"level":"(fatal|panic)"|\t(fatal|panic)\t| C \| '  # etcd's three log formats
+    r'|"level":"(fatal|panic)"|\t(fatal|panic)\t| [CF] \| '  # etcd's three log formats
     # A removed member logs only this warning, and then exits cleanly.
     r"|member has been permanently removed"
 )
@@ -76,6 +76,7 @@ class Member(Controls):
         process_group: int,
         can_serve: Callable[["Member"], bool],
         *,
+        has_pipe: bool = False,
         clients: OwnClients | None = None,
         is_tls: bool = False,
         is_frozen: bool = False,
@@ -92,6 +93,7 @@ class Member(Controls):
             process_group: a process group other than the caller's, so that Ctrl-C
                 reaches only the caller, which then stops all members.
             can_serve: returns whether this member is part of a quorum.
+            has_pipe: run a `command` that `is_miniet` with the test controls.
             faults: the network faults of the proxy on `endpoint`, if the member is a
                 real etcd behind such a proxy.
             members: returns the members of its cluster.
@@ -101,7 +103,7 @@ class Member(Controls):
         self.endpoint = endpoint
         self.data_dir = directory / name
         self.log_path = directory / f"{name}.log"
-        self._has_pipe = is_miniet(command)
+        self._has_pipe = has_pipe
         self._command = (
             [*COMMAND, *command[len(MINIET) :]] if self._has_pipe else command
         )
@@ -226,9 +228,13 @@ class Member(Controls):
         else:
             self._run = ApiLink(process, self._own_url, self._clients, self._faults)
 
-    def wait_serving(self) -> None:
+    def wait_serving(
+        self, probe: Callable[[], bool] | None = None, timeout_s: float | None = None
+    ) -> None:
         """Wait until the member serves clients; kill it after a timeout.
 
+        Args:
+            probe: replaces the check over HTTP, for a server that has only gRPC.
         Raises:
             StartError: the member exited or timed out.
         """
@@ -244,7 +250,7 @@ class Member(Controls):
                 unblock_at_s = monotonic() + _UNBLOCK_S
             return bool(run.probe(2 * _PROBE_S, "is_serving", _PROBE_S))
 
-        if not process.wait_until(is_serving, START_S_MAX):
+        if not process.wait_until(probe or is_serving, timeout_s or START_S_MAX):
             if not process.is_running:
                 raise StartError(f"{self.name} exited: {self.last_words()}")
             self.kill()
@@ -345,10 +351,13 @@ class Member(Controls):
         return self._process is not None and self._process.wait(wait_s)
 
     def last_words(self) -> str:
+        """Return `exit_line` without its stack trace, shortened for a message."""
+        return self.exit_line().partition(',"stacktrace":')[0][:_REASON_CHARACTERS_MAX]
+
+    def exit_line(self) -> str:
         """Return the first fatal error in the member's log, or else the last line."""
         lines = self._log_lines()
-        reason = next(filter(_EXIT_REASON.search, lines), lines[-1])
-        return reason.partition(',"stacktrace":')[0][:_REASON_CHARACTERS_MAX]
+        return next(filter(_EXIT_REASON.search, lines), lines[-1])
 
     def _log_lines(self) -> list[str]:
         lines = self.log_path.read_text(errors="replace").splitlines()

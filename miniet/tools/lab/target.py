@@ -1,13 +1,12 @@
 """`Target`: where an experiment runs, on its own servers or on a running server."""
 
 import os
-import re
 import shutil
 import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Protocol
 
@@ -17,8 +16,10 @@ from miniet.common.compiled import INTERPRETED_VARIABLE
 from miniet.common.keys import prefix_range
 from miniet.common.units import counted, size
 from miniet.embedded.cluster.cluster import Cluster
+from miniet.embedded.cluster.real_etcd import release_of_binary
 from miniet.probe.health import read_backend
-from miniet.releases import Release, release_of
+from miniet.releases import Release
+from miniet.server.errors import StartError
 from miniet.tools.lab.errors import LabError
 
 PREFIX = "miniet-lab/"
@@ -192,17 +193,18 @@ class Binary:
     @cached_property
     def _optional_flags(self) -> list[str]:
         """The optional flags that the binary accepts; its --help omits some."""
-        return [flag for flag in _OPTIONAL_FLAGS if not self._version(flag).returncode]
-
-    def _version(self, *flags: str) -> subprocess.CompletedProcess[str]:
-        command = [self._path, "--version", *flags]
-        return subprocess.run(command, capture_output=True, text=True, check=False)
+        run = partial(subprocess.run, capture_output=True, check=False)
+        asked = (
+            (flag, run([self._path, "--version", flag])) for flag in _OPTIONAL_FLAGS
+        )
+        return [flag for flag, done in asked if not done.returncode]
 
     @cached_property
     def _release(self) -> Release | None:
         """The release that the program reports; None if it reports none."""
-        found = re.match(r"etcd Version: (\S+)", self._version().stdout)
-        return None if found is None else release_of(found[1])
+        with suppress(StartError):
+            return release_of_binary(self._path)
+        return None
 
     def _own(self, flag: str) -> str:
         name, equals, value = flag.partition("=")

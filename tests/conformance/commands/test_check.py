@@ -562,7 +562,7 @@ def test_check_prints_the_last_output_of_a_server_that_never_becomes_ready(
     ticks = iter(range(10**6))
 
     def clock():  # the timeout passes only after the output is there
-        logs = Path(tempfile.gettempdir()).glob("miniet-*/output")
+        logs = Path(tempfile.gettempdir()).glob("miniet-*/server.log")
         return next(ticks) * 1e3 * any(b"waiting" in log.read_bytes() for log in logs)
 
     monkeypatch.setattr("miniet.embedded.processes.process.monotonic", clock)
