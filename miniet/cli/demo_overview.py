@@ -13,7 +13,7 @@ from typing import cast
 import click
 
 from miniet.cli.html_report import save_report
-from miniet.cli.lab import progress_line
+from miniet.cli.progress import progress_line
 from miniet.common.commands import quote
 from miniet.common.units import number
 from miniet.embedded.cluster.member import Member

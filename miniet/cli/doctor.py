@@ -8,10 +8,10 @@ import click
 from miniet.cli.bounds import hide_bounds
 from miniet.cli.html_report import html_option, save_report
 from miniet.cli.prometheus import prometheus_options
-from miniet.cli.reading import (
+from miniet.cli.reading import read_members
+from miniet.cli.target import (
     credentials_options,
     pid_option,
-    read_members,
     sources_argument,
     wal_dir_option,
 )

@@ -6,9 +6,15 @@ import click
 
 from miniet.cli.bounds import hide_bounds
 from miniet.cli.errors import give_up
-from miniet.cli.reading import credentials_options, wal_dir_option
-from miniet.cli.target import choose_endpoint, drop_userinfo, is_path, progress
+from miniet.cli.progress import progress
+from miniet.cli.target import (
+    choose_endpoint,
+    credentials_options,
+    drop_userinfo,
+    wal_dir_option,
+)
 from miniet.client import ClientError, Credentials, EtcdClient
+from miniet.client.endpoint import is_path
 from miniet.errors import MinietError
 from miniet.memory.inspection.files import inspect_files
 from miniet.memory.inspection.model import Inspection

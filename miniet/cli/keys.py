@@ -10,10 +10,17 @@ import click
 from miniet.cli.bounds import hide_bounds
 from miniet.cli.errors import give_up
 from miniet.cli.pages.memory import file_notes
-from miniet.cli.reading import credentials_options, target_argument, wal_dir_option
+from miniet.cli.progress import progress
+from miniet.cli.reading import read_files
 from miniet.cli.signals import exit_on_signals
-from miniet.cli.target import choose_endpoint, is_path, progress, read_files
+from miniet.cli.target import (
+    choose_endpoint,
+    credentials_options,
+    target_argument,
+    wal_dir_option,
+)
 from miniet.client import Credentials, EtcdClient
+from miniet.client.endpoint import is_path
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.private_files import open_private
 from miniet.common.terminal import escape

@@ -4,17 +4,14 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
-from textwrap import fill
 
 import click
 from click.core import ParameterSource
-from rich.console import Console
-from rich.progress import BarColumn, MofNCompleteColumn, TextColumn
-from rich.progress import Progress as Bars
 
 from miniet.cli.bounds import hide_bounds
 from miniet.cli.errors import give_up
 from miniet.cli.html_report import save_report
+from miniet.cli.progress import progress_line
 from miniet.cli.signals import exit_on_signals
 from miniet.cli.structure_names import with_synonyms
 from miniet.cli.target import choose_endpoint, drop_userinfo
@@ -22,7 +19,6 @@ from miniet.cli.types import Duration
 from miniet.client import NO_CREDENTIALS
 from miniet.common.commands import join
 from miniet.common.table import WIDTH
-from miniet.common.terminal import escape
 from miniet.diagnosis.pages.ledger import split_capture
 from miniet.errors import MinietError
 from miniet.releases import ARTICLE_RELEASE
@@ -34,45 +30,7 @@ from miniet.tools.lab.output.page import lab_page, run_page, summary_page
 from miniet.tools.lab.run import FORMAT, Run
 from miniet.tools.lab.runner import check_run
 from miniet.tools.lab.scenarios import SCENARIOS
-from miniet.tools.lab.subject import Progress
 from miniet.tools.lab.target import PREFIX, Embedded
-
-
-class ProgressLine:
-    """Shows the progress of a run in one line of the terminal.
-
-    Without a terminal, as in a CI log, each task is printed on its own line. With
-    `is_brief`, only the tasks that have a step count are printed.
-    """
-
-    def __init__(self, bars: Bars, *, is_brief: bool = False) -> None:
-        self._is_brief = is_brief
-        self._bars = bars
-        self._is_plain = not bars.console.is_terminal
-        self._task = bars.add_task("", total=None)
-
-    def begin(self, text: str, total: int | None) -> None:
-        self._bars.reset(self._task, description=text, total=total)
-        if self._is_plain and (total or not self._is_brief):
-            click.echo(escape(text), err=True)
-
-    def advance(self, steps: int) -> None:
-        self._bars.advance(self._task, steps)
-
-    def tell(self, paragraph: str) -> None:
-        self._bars.console.print(
-            f"\n{fill(escape(paragraph), WIDTH)}", highlight=False, markup=False
-        )
-
-
-@contextmanager
-def progress_line(*, is_brief: bool = False) -> Iterator[Progress]:
-    """Show progress on standard error; see `ProgressLine`."""
-    console = Console(stderr=True)
-    columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn())
-    quiet = not console.is_terminal
-    with Bars(*columns, console=console, transient=True, disable=quiet) as bars:
-        yield ProgressLine(bars, is_brief=is_brief)
 
 
 @click.group()

@@ -12,15 +12,16 @@ from miniet.cli.errors import give_up
 from miniet.cli.html_report import html_option, save_report
 from miniet.cli.pages.live import view
 from miniet.cli.pages.memory import capture_page, memory_page
-from miniet.cli.reading import (
-    Reader,
+from miniet.cli.reading import Reader, read_files
+from miniet.cli.target import (
     credentials_options,
     pid_option,
     sources_argument,
+    targets,
     wal_dir_option,
 )
-from miniet.cli.target import is_path, read_files, targets
 from miniet.client import ClientError, Credentials
+from miniet.client.endpoint import is_path
 from miniet.common.private_files import open_private
 from miniet.common.terminal import escape
 from miniet.common.units import parse_seconds

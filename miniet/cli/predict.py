@@ -12,13 +12,8 @@ from miniet.cli.bounds import hide_bounds
 from miniet.cli.errors import give_up
 from miniet.cli.pages.forecast import Forecast, forecast_page
 from miniet.cli.pages.memory import file_notes
-from miniet.cli.reading import (
-    credentials_options,
-    read_member,
-    require_counts,
-    wal_dir_option,
-)
-from miniet.cli.target import drop_userinfo, read_files
+from miniet.cli.reading import read_files, read_member, require_counts
+from miniet.cli.target import credentials_options, drop_userinfo, wal_dir_option
 from miniet.cli.types import Count
 from miniet.client import Credentials
 from miniet.common.units import parse_size

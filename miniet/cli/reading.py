@@ -1,85 +1,26 @@
 """`Reader`: read a server or files for a command, and predict a Go etcd's memory."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import nullcontext
 from dataclasses import replace
-from functools import wraps
 from pathlib import Path
 from typing import Any
 
-import click
-
-from miniet.cli.bounds import hide_bounds
 from miniet.cli.errors import give_up
+from miniet.cli.progress import progress
 from miniet.cli.signals import exit_on_signals
-from miniet.cli.target import choose_endpoint, is_path, print_notes, progress, targets
+from miniet.cli.target import choose_endpoint, print_notes
 from miniet.client import NO_CREDENTIALS, Credentials
+from miniet.client.endpoint import is_path
 from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.doctor.ledger import Ledger, ledger_of, reconciled
 from miniet.diagnosis.evidence import Evidence, EvidenceError, collect, collect_members
+from miniet.diagnosis.evidence.model import Kind
 from miniet.diagnosis.evidence.options import no_progress
 from miniet.errors import MinietError
 from miniet.memory.capture import Capture
 from miniet.memory.predict import GoModel, Prediction, model_of, step_capture
-
-target_argument = targets("target")
-sources_argument = targets("sources", many=True)
-pid_option = click.option(
-    "--pid",
-    type=hide_bounds(click.IntRange(min=1)),
-    metavar="N",
-    help="Process ID of a local etcd, if it is not found automatically.",
-)
-wal_dir_option = click.option(
-    "--wal-dir",
-    metavar="DIR",
-    help="The member's --wal-dir, when reading a data directory.",
-)
-_CREDENTIALS: dict[str, dict[str, Any]] = {
-    "cacert": {"metavar": "FILE", "help": "CA certificate to verify the server."},
-    "cert": {"metavar": "FILE", "help": "Client certificate for mutual TLS."},
-    "key": {"metavar": "FILE", "help": "Private key of the client certificate."},
-    "insecure-skip-tls-verify": {
-        "is_flag": True,
-        "help": "Do not verify the server's certificate.",
-    },
-    "user": {"metavar": "NAME[:PASSWORD]", "help": "User for authentication."},
-    "password": {"metavar": "TEXT", "help": "Password; prompted for if missing."},
-}
-"""etcdctl's flags; each also has etcdctl's variable, such as `ETCDCTL_CACERT`."""
-
-
-def credentials_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the TLS and login flags, which the command receives as `credentials`."""
-
-    @wraps(command)
-    def run(
-        *args: Any,
-        user: str | None,
-        password: str | None,
-        insecure_skip_tls_verify: bool,
-        cacert: str | None,
-        cert: str | None,
-        key: str | None,
-        **options: Any,
-    ) -> Any:
-        name, colon, rest = (user or "").partition(":")
-        if name and not colon:
-            rest = password or click.prompt("Password", hide_input=True, err=True)
-        credentials = Credentials(
-            cacert=cacert or "",
-            cert=cert or "",
-            key=key or "",
-            insecure_skip_tls_verify=insecure_skip_tls_verify,
-            user=name,
-            password=rest,
-        )
-        return command(*args, credentials=credentials, **options)
-
-    for name, settings in reversed(_CREDENTIALS.items()):
-        variable = f"ETCDCTL_{name.upper().replace('-', '_')}"
-        run = click.option(f"--{name}", envvar=variable, **settings)(run)
-    return run
+from miniet.memory.prefixes import PrefixTally
 
 
 class Forecast:
@@ -235,3 +176,31 @@ def _is_another(capture: Capture, before: Capture) -> bool:
         capture.product != before.product
         or capture.counts.put_total < before.counts.put_total
     )
+
+
+def read_files(
+    path: str,
+    *,
+    tally: PrefixTally | None = None,
+    wal_dir: str | None = None,
+) -> Capture:
+    """Read a file or folder of any supported kind, and show the progress.
+
+    Raises:
+        EvidenceError, DataError: as `collect`; or there are no keys for `tally`.
+    """
+    with exit_on_signals(), progress("Reading") as advance:
+        evidence = collect(
+            path if path == "-" else Path(path),
+            keys=False,
+            tally=tally,
+            wal_dir=wal_dir,
+            on_progress=advance,
+        )
+    has_keys = any(origin.kind is Kind.DATA for origin in evidence.origins)
+    if tally is not None and (not has_keys or evidence.keys):
+        raise EvidenceError(
+            f"{path}: contains no keys; pass an endpoint, data directory or snapshot"
+        )
+    print_notes(evidence.notes)
+    return evidence.capture

@@ -1,39 +1,42 @@
-"""Parse and read the targets of a command: endpoints and files."""
+"""The targets of a command, endpoints or files, and the options to reach them."""
 
 import os
-import sys
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Sequence
 from functools import wraps
-from pathlib import Path
 from typing import Any
 
 import click
-from rich.console import Console
-from rich.progress import Progress
 
-from miniet.cli.signals import exit_on_signals
+from miniet.cli.bounds import hide_bounds
 from miniet.client import ClientError, Credentials, EtcdClient
-from miniet.client.endpoint import split_endpoints, without_userinfo
+from miniet.client.endpoint import is_path, split_endpoints, without_userinfo
 from miniet.common.terminal import escape
-from miniet.diagnosis.evidence import EvidenceError, collect
-from miniet.diagnosis.evidence.model import Kind
-from miniet.diagnosis.evidence.sources import is_path
-from miniet.memory.capture import Capture
-from miniet.memory.prefixes import PrefixTally
-
-__all__ = [
-    "choose_endpoint",
-    "drop_userinfo",
-    "is_path",
-    "print_notes",
-    "progress",
-    "read_files",
-    "targets",
-]
 
 _Command = Callable[..., Any]
 _PROBE_TIMEOUT_S = 5.0
+pid_option = click.option(
+    "--pid",
+    type=hide_bounds(click.IntRange(min=1)),
+    metavar="N",
+    help="Process ID of a local etcd, if it is not found automatically.",
+)
+wal_dir_option = click.option(
+    "--wal-dir",
+    metavar="DIR",
+    help="The member's --wal-dir, when reading a data directory.",
+)
+_CREDENTIALS: dict[str, dict[str, Any]] = {
+    "cacert": {"metavar": "FILE", "help": "CA certificate to verify the server."},
+    "cert": {"metavar": "FILE", "help": "Client certificate for mutual TLS."},
+    "key": {"metavar": "FILE", "help": "Private key of the client certificate."},
+    "insecure-skip-tls-verify": {
+        "is_flag": True,
+        "help": "Do not verify the server's certificate.",
+    },
+    "user": {"metavar": "NAME[:PASSWORD]", "help": "User for authentication."},
+    "password": {"metavar": "TEXT", "help": "Password; prompted for if missing."},
+}
+"""etcdctl's flags; each also has etcdctl's variable, such as `ETCDCTL_CACERT`."""
 
 
 def targets(
@@ -77,6 +80,10 @@ def targets(
     return decorate
 
 
+target_argument = targets("target")
+sources_argument = targets("sources", many=True)
+
+
 def drop_userinfo(target: str) -> str:
     """Remove credentials from endpoint URLs, so they are never printed, and warn."""
     bare = target if is_path(target) else without_userinfo(target)
@@ -115,46 +122,40 @@ def choose_endpoint(target: str, credentials: Credentials) -> str:
     raise ClientError("; ".join(errors), "UNAVAILABLE")
 
 
-def read_files(
-    path: str,
-    *,
-    tally: PrefixTally | None = None,
-    wal_dir: str | None = None,
-) -> Capture:
-    """Read a file or folder of any supported kind, and show the progress.
-
-    Raises:
-        EvidenceError, DataError: as `collect`; or there are no keys for `tally`.
-    """
-    with exit_on_signals(), progress("Reading") as advance:
-        evidence = collect(
-            path if path == "-" else Path(path),
-            keys=False,
-            tally=tally,
-            wal_dir=wal_dir,
-            on_progress=advance,
-        )
-    has_keys = any(origin.kind is Kind.DATA for origin in evidence.origins)
-    if tally is not None and (not has_keys or evidence.keys):
-        raise EvidenceError(
-            f"{path}: contains no keys; pass an endpoint, data directory or snapshot"
-        )
-    print_notes(evidence.notes)
-    return evidence.capture
-
-
 def print_notes(notes: Sequence[str]) -> None:
     """Print to stderr what was skipped or assumed."""
     for note in notes:
         click.echo(escape(note), err=True)
 
 
-@contextmanager
-def progress(what: str) -> Iterator[Callable[[int, int], None]]:
-    """Show a progress bar for long work, if stderr is a terminal."""
-    console = Console(stderr=True)
-    with Progress(
-        console=console, transient=True, disable=not sys.stderr.isatty()
-    ) as bar:
-        task = bar.add_task(what, total=None)
-        yield lambda done, total: bar.update(task, completed=done, total=total or None)
+def credentials_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the TLS and login flags, which the command receives as `credentials`."""
+
+    @wraps(command)
+    def run(
+        *args: Any,
+        user: str | None,
+        password: str | None,
+        insecure_skip_tls_verify: bool,
+        cacert: str | None,
+        cert: str | None,
+        key: str | None,
+        **options: Any,
+    ) -> Any:
+        name, colon, rest = (user or "").partition(":")
+        if name and not colon:
+            rest = password or click.prompt("Password", hide_input=True, err=True)
+        credentials = Credentials(
+            cacert=cacert or "",
+            cert=cert or "",
+            key=key or "",
+            insecure_skip_tls_verify=insecure_skip_tls_verify,
+            user=name,
+            password=rest,
+        )
+        return command(*args, credentials=credentials, **options)
+
+    for name, settings in reversed(_CREDENTIALS.items()):
+        variable = f"ETCDCTL_{name.upper().replace('-', '_')}"
+        run = click.option(f"--{name}", envvar=variable, **settings)(run)
+    return run

@@ -10,20 +10,19 @@ import click
 
 from miniet.cli.browser import announce, cannot_listen, open_option, port_option
 from miniet.cli.prometheus import prometheus_options
-from miniet.cli.reading import (
+from miniet.cli.reading import read_members
+from miniet.cli.target import (
     credentials_options,
     pid_option,
-    read_members,
     sources_argument,
     wal_dir_option,
 )
 from miniet.cli.types import Duration, Size
 from miniet.client import ClientError, Credentials
-from miniet.client.endpoint import split_endpoints
+from miniet.client.endpoint import is_path, split_endpoints
 from miniet.common.units import MIB
 from miniet.diagnosis.doctor.api import diagnose
 from miniet.diagnosis.evidence import Evidence, collect_members
-from miniet.diagnosis.evidence.sources import is_path
 from miniet.diagnosis.pages.cluster_page import MemberReport
 from miniet.diagnosis.pages.html_page import diagnosis_page
 from miniet.diagnosis.view.monitor import Monitor, Reading

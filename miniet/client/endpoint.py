@@ -1,5 +1,6 @@
 """`Endpoint`: the address of a server, parsed from a user's text."""
 
+import os
 import re
 from dataclasses import dataclass
 from ipaddress import ip_address
@@ -12,6 +13,15 @@ DEFAULT_PORT = 2379
 _SCHEMES = ("http", "https")
 _UNIX = re.compile(r"unix(s?):(?://)?(?!\d+$)(/?[^/].*)")
 _USERINFO = re.compile(r"(^|,)(?!\s*unixs?:)(\s*\w+://)?[^/?#,]*@")
+_URL = re.compile(r"\s*(?:\w\w+://|unixs?:)")
+_HOST_AND_PORT = re.compile(r"\s*(?:\w[\w.-]*|\[[\w:.%]+\]):\d+\s*(?:$|[/,])")
+_FILE_NAME = re.compile(
+    r"[/\\*]|^[~.]|^(?:metrics|heap|logs?|db|snapshot|backup|data|member)$"
+    r"|\.(?:txt|log|jsonl?|ya?ml|conf|cfg|toml|env|service|db|snap|snapshot|bak|backup|"
+    r"gz|tgz|tar|zip|xz|zst|pb|p?prof|prom|metrics|heap|out|dump|bin|csv)(?:[.-]\d+)?$"
+    r"|^default\.etcd$",
+    re.IGNORECASE,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,3 +107,18 @@ def without_userinfo(text: str) -> str:
 def has_scheme(text: str) -> bool:
     """Return whether an endpoint has a scheme, such as `http://` or `unix:`."""
     return "://" in text or bool(_UNIX.fullmatch(text))
+
+
+def is_path(source: str | os.PathLike[str]) -> bool:
+    """Return whether a source names a file, existing or not, rather than a server.
+
+    A name that looks like a file name is taken as a host only if it has a port or a
+    scheme.
+    """
+    if not isinstance(source, str) or source == "-":
+        return True
+    if _URL.match(source):
+        return False
+    if os.path.lexists(source):
+        return True
+    return not _HOST_AND_PORT.match(source) and bool(_FILE_NAME.search(source))

@@ -66,7 +66,7 @@ def new_server(command: Sequence[str]) -> Iterator[ServerProcess]:
         ports = free_ports(2)
         stack.callback(release_ports, ports)
         server = ServerProcess(command, directory, *ports)
-        stack.callback(server.stop, is_crash=True)
+        stack.callback(server.close)
         server.start()
         if not is_empty(server.client()):
             raise CommandError(
@@ -146,16 +146,19 @@ class ServerProcess:
         self._client = self._running.enter_context(client)
         return True
 
-    def stop(self, *, is_crash: bool) -> None:
-        with self._running:
-            if not is_crash:
-                self.client().close()  # a graceful stop waits for open connections
-                self._member.stop()
+    def close(self) -> None:
+        """Kill the server and its child processes."""
+        self._running.close()
 
     def restart(self, request: Restart) -> None:
         if ending := self.last_output(0):
             raise CrashError(ending)
-        self.stop(is_crash=request.kill)
+        with self._running:
+            if request.kill:
+                self._member.kill()
+            else:
+                self.client().close()  # a graceful stop waits for open connections
+                self._member.stop()
         try:
             self.start()
         except CommandError as error:

@@ -17,14 +17,16 @@ and fails beyond 1,000 scrapes, captures or other pieces of evidence.
 """
 
 import os
-import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from pathlib import PurePath
 from typing import Any
 
 from miniet.client import ClientError
-from miniet.client.endpoint import split_endpoints
+from miniet.client.endpoint import (
+    is_path,
+    split_endpoints,
+)
 from miniet.diagnosis.evidence.deployment import with_cluster_context
 from miniet.diagnosis.evidence.disk.files import name_of, read_path
 from miniet.diagnosis.evidence.endpoint.live import read_endpoint
@@ -41,15 +43,6 @@ Source = str | os.PathLike[str] | Prometheus
 SKIPPED_ENDPOINT = "Skipped an endpoint"
 """Prefix of the note about an endpoint that the user passed but that could not be
 read."""
-_URL = re.compile(r"\s*(?:\w\w+://|unixs?:)")
-_HOST_AND_PORT = re.compile(r"\s*(?:\w[\w.-]*|\[[\w:.%]+\]):\d+\s*(?:$|[/,])")
-_FILE_NAME = re.compile(
-    r"[/\\*]|^[~.]|^(?:metrics|heap|logs?|db|snapshot|backup|data|member)$"
-    r"|\.(?:txt|log|jsonl?|ya?ml|conf|cfg|toml|env|service|db|snap|snapshot|bak|backup|"
-    r"gz|tgz|tar|zip|xz|zst|pb|p?prof|prom|metrics|heap|out|dump|bin|csv)(?:[.-]\d+)?$"
-    r"|^default\.etcd$",
-    re.IGNORECASE,
-)
 
 
 def collect(*sources: Source, **options: Any) -> Evidence:
@@ -93,21 +86,8 @@ def collect_members(
     return [first.with_notes(*notes), *others]
 
 
-def is_path(source: Source) -> bool:
-    """Return whether a source names a file, existing or not, rather than a server.
-
-    A name that looks like a file name is taken as a host only if it has a port or a
-    scheme.
-    """
-    if isinstance(source, Prometheus):
-        return False
-    if not isinstance(source, str) or source == "-":
-        return True
-    if _URL.match(source):
-        return False
-    if os.path.lexists(source):
-        return True
-    return not _HOST_AND_PORT.match(source) and bool(_FILE_NAME.search(source))
+def _is_file(source: Source) -> bool:
+    return not isinstance(source, Prometheus) and is_path(source)
 
 
 def _members(
@@ -136,7 +116,7 @@ def _read(
         raise EvidenceError("nothing to read; pass an endpoint, a file or a folder")
     parts = []
     # Files go first, so that a mistyped name fails before a server does any work.
-    for source in sorted(dict.fromkeys(sources), key=is_path, reverse=True):
+    for source in sorted(dict.fromkeys(sources), key=_is_file, reverse=True):
         if isinstance(source, Prometheus):
             parts += read_prometheus(source, options.on_progress)
         elif is_path(source):

@@ -3,9 +3,8 @@
 import pytest
 
 from miniet.client import Credentials
-from miniet.client.endpoint import Endpoint, split_endpoints
+from miniet.client.endpoint import Endpoint, is_path, split_endpoints
 from miniet.common.units import parse_count, parse_seconds, parse_size
-from miniet.diagnosis.evidence.sources import is_path
 
 
 @pytest.mark.parametrize(
