@@ -7,7 +7,7 @@ printed under tracemalloc, where importing that class would add to the user's sn
 from collections.abc import Sequence
 from itertools import zip_longest
 
-from rich.cells import cell_len
+from rich.cells import cell_len as cell_len
 
 WIDTH = 80
 GAP = "  "

@@ -1,4 +1,8 @@
-"""Captures a server's memory: miniet reports it itself, a real etcd is examined."""
+"""Captures a server's memory: miniet reports it itself, a real etcd is examined.
+
+A real etcd needs to serve only the Status RPC. If another source is missing, the
+capture names the counts that are unknown.
+"""
 
 import json
 import time
@@ -46,14 +50,14 @@ def read_capture(
         ClientError: the server does not respond, or `pid` is not the server's process.
     """
     with EtcdClient(endpoint, credentials=credentials) as client:
-        return own_capture(client, label=label, new_peak=new_peak) or read_etcd(
-            client,
-            pid=pid,
-            label=label,
-            collect=collect,
-            new_peak=new_peak,
-            samples=samples,
-        )
+        if capture := own_capture(client, label=label, new_peak=new_peak):
+            return capture
+        server = EtcdServer.open(client, pid)
+        go = read_heap(server, collect=collect)
+        capture = capture_etcd(server, go, label=label, samples=samples)
+        if new_peak and server.process is not None:
+            reset_peak(server.process.pid)
+        return capture
 
 
 def own_capture(
@@ -143,24 +147,6 @@ def _not_miniet(client: EtcdClient) -> ClientError:
         "miniet server",
         "UNIMPLEMENTED",
     )
-
-
-def read_etcd(
-    client: EtcdClient,
-    *,
-    pid: int | None,
-    label: str,
-    collect: bool,
-    new_peak: bool,
-    samples: bool,
-) -> Capture:
-    """Capture a real etcd; arguments and errors as for `read_capture`."""
-    server = EtcdServer.open(client, pid)
-    go = read_heap(server, collect=collect)
-    capture = capture_etcd(server, go, label=label, samples=samples)
-    if new_peak and server.process is not None:
-        reset_peak(server.process.pid)
-    return capture
 
 
 def capture_etcd(

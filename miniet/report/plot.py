@@ -15,8 +15,8 @@ from miniet.report.palette import Layer
 from miniet.report.series import Track
 
 if TYPE_CHECKING:
-    from matplotlib.axes import Axes
-    from matplotlib.figure import Figure as Canvas
+    from matplotlib.axes import Axes as Axes
+    from matplotlib.figure import Figure as Figure
 
 _WIDTH_IN = 8.0
 _DPI = 150  # 1,200 pixels wide, so a plot stays sharp when shown at 800
@@ -52,7 +52,7 @@ def style() -> AbstractContextManager[None]:
     return rc_context(_STYLE)
 
 
-def save_png(canvas: Canvas, file: IO[bytes]) -> None:
+def save_png(canvas: Figure, file: IO[bytes]) -> None:
     """Write a figure with a white background."""
     canvas.savefig(file, dpi=_DPI, facecolor="white", metadata={"Software": None})
 
@@ -73,7 +73,7 @@ def draw_stack(panel: Axes, track: Track, layers: Iterable[Layer]) -> list[Layer
     return [layer for layer, row in sizes.items() if max(row) > visible]
 
 
-def legend(canvas: Canvas, entries: Iterable[tuple[str, str]], *panels: Axes) -> None:
+def legend(canvas: Figure, entries: Iterable[tuple[str, str]], *panels: Axes) -> None:
     """Add a legend of (colour, label) pairs, followed by the curves of `panels`."""
     from matplotlib.patches import Patch
 
@@ -82,7 +82,7 @@ def legend(canvas: Canvas, entries: Iterable[tuple[str, str]], *panels: Axes) ->
     canvas.legend(handles=[*patches, *curves], loc="outside lower center", ncols=4)
 
 
-def draw_charts(charts: Sequence[Chart]) -> Canvas:
+def draw_charts(charts: Sequence[Chart]) -> Figure:
     """Draw charts in a column."""
     heights_in = [
         1.0 + 0.2 * len(chart.categories) * len(chart.series)
@@ -195,11 +195,11 @@ def thousands(value: float, _: float | None) -> str:
 
 def new_panels(
     heights_in: Sequence[float], *, sharex: bool = False, sharey: bool = False
-) -> tuple[Canvas, list[Any]]:
+) -> tuple[Figure, list[Any]]:
     """Return a figure with vertically stacked panels and room for a legend."""
-    from matplotlib.figure import Figure as Canvas
+    from matplotlib.figure import Figure
 
-    canvas = Canvas(figsize=(_WIDTH_IN, sum(heights_in) + 0.7), layout="constrained")
+    canvas = Figure(figsize=(_WIDTH_IN, sum(heights_in) + 0.7), layout="constrained")
     axes = canvas.subplots(
         len(heights_in),
         1,

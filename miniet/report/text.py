@@ -9,12 +9,11 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import groupby
 
-from rich.cells import cell_len
-
 from miniet.common.table import (
     GAP,
     WIDTH,
     bottom_aligned,
+    cell_len,
     column_widths,
     span,
     table_lines,

@@ -7,9 +7,7 @@ from functools import singledispatch
 from html import escape as escape_html
 from typing import Final
 
-from rich.cells import cell_len
-
-from miniet.common.table import WIDTH, column_widths, span, table_lines
+from miniet.common.table import WIDTH, cell_len, column_widths, span, table_lines
 from miniet.common.terminal import escape
 
 _INDENT: Final = "  "

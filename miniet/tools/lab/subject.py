@@ -10,12 +10,13 @@ from typing import Protocol, Self
 
 from miniet.client import ClientError, EtcdClient
 from miniet.clock import Clock
+from miniet.embedded.cluster.cluster import Cluster
 from miniet.memory.capture import Capture
 from miniet.memory.timeline import Timeline
 from miniet.tools.lab.labels import stage_label
 from miniet.tools.lab.record import Record
 from miniet.tools.lab.run import Variant
-from miniet.tools.lab.target import Server, Servers, Setup
+from miniet.tools.lab.target import RunningServer, Server, Setup
 
 SETTLE_S = 0.25
 """Seconds to wait before a stage is captured.
@@ -69,9 +70,11 @@ class Subject:
     members: the initial leader, then the other members. The subject does not stop them.
     """
 
-    def __init__(self, setup: Setup, servers: Servers, context: SubjectContext) -> None:
+    def __init__(
+        self, setup: Setup, servers: Cluster | RunningServer, context: SubjectContext
+    ) -> None:
         self.name = setup.name
-        leader = servers.leader
+        leader: Server = servers.leader
         others = [member for member in servers.members if member is not leader]
         self.members = (leader, *others)
         self._servers = servers

@@ -8,7 +8,6 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext, supp
 from dataclasses import dataclass, field
 from functools import cached_property, partial
 from pathlib import Path
-from typing import Protocol
 
 from miniet.client import ClientError, EtcdClient
 from miniet.client.endpoint import has_scheme
@@ -16,6 +15,7 @@ from miniet.common.compiled import INTERPRETED_VARIABLE
 from miniet.common.keys import prefix_range
 from miniet.common.units import counted, size
 from miniet.embedded.cluster.cluster import Cluster
+from miniet.embedded.cluster.member import Member
 from miniet.embedded.cluster.real_etcd import release_of_binary
 from miniet.probe.health import read_backend
 from miniet.releases import Release
@@ -67,61 +67,6 @@ class Setup:
         return not self.flags and not self.emulate
 
 
-class Server(Protocol):
-    """One member of the cluster under load."""
-
-    @property
-    def name(self) -> str: ...
-
-    @property
-    def endpoint(self) -> str: ...
-
-    @property
-    def pid(self) -> int | None:
-        """Process id; None if it is not known or on another machine."""
-
-    @property
-    def is_running(self) -> bool: ...
-
-    def stop(self) -> None:
-        """Stop this member; the other members keep running."""
-
-    def start(self) -> None:
-        """Start this member again with its data."""
-
-
-class Servers(Protocol):
-    """The cluster under load; it may have a single member."""
-
-    @property
-    def members(self) -> Sequence[Server]: ...
-
-    @property
-    def leader(self) -> Server: ...
-
-    def restart(self) -> None:
-        """Stop all members and start them again with their data."""
-
-
-class Target(Protocol):
-    """Provides the servers of an experiment."""
-
-    is_own: bool
-    """Whether the lab starts its own server for every variant."""
-
-    def refusal(self, setup: Setup) -> str:
-        """Return why the target cannot run a setup, or "" if it can."""
-
-    def start(
-        self, setup: Setup, emulate: str, directory: Path
-    ) -> AbstractContextManager[Servers]:
-        """Start a cluster, or return the already running server.
-
-        Raises:
-            StartError: a member does not start.
-        """
-
-
 class Embedded:
     """Runs `miniet serve` as a child process for every member of every variant.
 
@@ -136,7 +81,7 @@ class Embedded:
 
     def start(
         self, setup: Setup, emulate: str, directory: Path
-    ) -> AbstractContextManager[Servers]:
+    ) -> AbstractContextManager[Cluster]:
         flags = ["--unsafe-no-fsync", *setup.flags]
         if setup.is_traced:
             flags.append("--memory-trace")
@@ -176,7 +121,7 @@ class Binary:
 
     def start(
         self, setup: Setup, emulate: str, directory: Path
-    ) -> AbstractContextManager[Servers]:
+    ) -> AbstractContextManager[Cluster]:
         cluster = Cluster(
             setup.members,
             directory,
@@ -244,7 +189,7 @@ class Running:
 
     def start(
         self, setup: Setup, emulate: str, directory: Path
-    ) -> AbstractContextManager[Servers]:
+    ) -> AbstractContextManager[RunningServer]:
         return nullcontext(self._server)
 
 
@@ -264,6 +209,15 @@ class RunningServer:
         raise LabError("the lab cannot restart a server that it did not start")
 
     start = stop = restart
+
+
+Target = Embedded | Binary | Running
+"""Provides the servers of an experiment.
+
+`is_own` is whether it starts a new cluster for each variant. `refusal` returns why it
+cannot run a setup, or "". `start` raises `StartError` if a member does not start.
+"""
+Server = Member | RunningServer
 
 
 def _check_keys(client: EtcdClient) -> None:

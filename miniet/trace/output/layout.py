@@ -6,9 +6,7 @@ from dataclasses import dataclass
 from string import ascii_lowercase, ascii_uppercase
 from textwrap import wrap
 
-from rich.cells import cell_len
-
-from miniet.common.table import GAP, WIDTH, column_widths, span, table_lines
+from miniet.common.table import GAP, WIDTH, cell_len, column_widths, span, table_lines
 from miniet.common.terminal import escape
 from miniet.trace.data.key_table import NEW_KEYS, SIZES, KeyRow, key_notes
 from miniet.trace.data.marks import Mark

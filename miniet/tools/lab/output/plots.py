@@ -27,8 +27,7 @@ from miniet.tools.lab.output.moments import Split, component_growth, tracks_of
 from miniet.tools.lab.run import Run, Variant
 
 if TYPE_CHECKING:
-    from matplotlib.axes import Axes
-    from matplotlib.figure import Figure as Canvas
+    from miniet.report.plot import Axes, Figure
 
 _BAND, _LIKELY, _MEASURED = "#56B4E9", "#0072B2", "#D55E00"
 _LESS = "#009E73"
@@ -51,7 +50,7 @@ def save(run: Run, split: Split, directory: str | os.PathLike[str]) -> list[Path
     return paths
 
 
-def drawings(run: Run, split: Split) -> Iterator[tuple[str, Canvas]]:
+def drawings(run: Run, split: Split) -> Iterator[tuple[str, Figure]]:
     """Yield the name and the matplotlib figure of each plot that has data."""
     with style():
         if run.charts:
@@ -64,7 +63,7 @@ def drawings(run: Run, split: Split) -> Iterator[tuple[str, Canvas]]:
             yield "growth", _growth(found)
 
 
-def _resident(tracks: Sequence[Track]) -> Canvas:
+def _resident(tracks: Sequence[Track]) -> Figure:
     """Draw the growth of RSS above the idle server, with a panel per variant."""
     height_in = 2.6 if len(tracks) <= 2 else 1.9
     peaks = [max(point.drawn.total_bytes for point in each.points) for each in tracks]
@@ -86,7 +85,7 @@ def _resident(tracks: Sequence[Track]) -> Canvas:
     return canvas
 
 
-def _prediction(variants: Sequence[Variant]) -> Canvas:
+def _prediction(variants: Sequence[Variant]) -> Figure:
     """Draw the predicted band and the measured RSS of each stage, on a log axis."""
     rows = [[s for s in variant.stages if s.prediction] for variant in variants]
     canvas, panels = new_panels(
@@ -124,7 +123,7 @@ def _draw_band(panel: Axes, place: int, band: Band) -> None:
     panel.plot([band.likely / MIB] * 2, [place - 0.27, place + 0.27], color=_LIKELY)
 
 
-def _growth(variants: Sequence[Variant]) -> Canvas:
+def _growth(variants: Sequence[Variant]) -> Figure:
     """Draw each component's growth as a bar, with a panel per variant.
 
     The bar of a component that has shrunk goes to the left.
