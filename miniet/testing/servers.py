@@ -14,7 +14,6 @@ from miniet.embedded.cluster.member import Member
 from miniet.embedded.cluster.ports import free_ports, release_ports
 from miniet.embedded.processes.process import ProcessGroup
 from miniet.errors import MinietError
-from miniet.server.errors import StartError
 from miniet.testing.api import Restart
 from miniet.testing.embedded_host import EXIT_S
 from miniet.testing.properties import CrashError, UndecidedError
@@ -119,12 +118,12 @@ class ServerProcess:
         self._running.callback(member.kill)
         try:
             member.spawn()
-        except StartError as error:
+        except MinietError as error:
             reason = getattr(error.__cause__, "strerror", error)
             raise CommandError(f"cannot run {self._command[0]}: {reason}") from None
         try:
             member.wait_serving(self._connect, START_S_MAX)
-        except StartError:
+        except MinietError:
             raise CommandError(
                 self.last_output(0)
                 or f"the server did not respond on its --listen-client-urls within "

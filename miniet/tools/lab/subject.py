@@ -10,13 +10,12 @@ from typing import Protocol, Self
 
 from miniet.client import ClientError, EtcdClient
 from miniet.clock import Clock
-from miniet.embedded.cluster.cluster import Cluster
 from miniet.memory.capture import Capture
 from miniet.memory.timeline import Timeline
 from miniet.tools.lab.labels import stage_label
 from miniet.tools.lab.record import Record
 from miniet.tools.lab.run import Variant
-from miniet.tools.lab.target import RunningServer, Server, Setup
+from miniet.tools.lab.target import Server, Servers, Setup
 
 SETTLE_S = 0.25
 """Seconds to wait before a stage is captured.
@@ -70,9 +69,7 @@ class Subject:
     members: the initial leader, then the other members. The subject does not stop them.
     """
 
-    def __init__(
-        self, setup: Setup, servers: Cluster | RunningServer, context: SubjectContext
-    ) -> None:
+    def __init__(self, setup: Setup, servers: Servers, context: SubjectContext) -> None:
         self.name = setup.name
         leader: Server = servers.leader
         others = [member for member in servers.members if member is not leader]

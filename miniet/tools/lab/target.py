@@ -218,6 +218,7 @@ Target = Embedded | Binary | Running
 cannot run a setup, or "". `start` raises `StartError` if a member does not start.
 """
 Server = Member | RunningServer
+Servers = Cluster | RunningServer
 
 
 def _check_keys(client: EtcdClient) -> None:

@@ -19,7 +19,12 @@ COMPONENTS = CORE | {"wal", "backend", "engine"}
 COMMANDS = {"__init__", "__main__", "cli", "pytest_plugin"}
 PROGRAMS = COMMANDS | {"tools.demo", "node.grpc_server"}
 MODEL = {"memory", "memory.predict"}
-CLUSTER = {"client", "embedded", "embedded.cluster", "pb"}
+# What the programs above the three uses may build on.
+USES = MODEL | {"memory.inspection", "report", "client", "node", "probe", "pb"}
+USES |= {"trace", "embedded", "embedded.cluster", "server.errors", "server.settings"}
+OPTIONAL = {"diagnosis", "tools", "cli"}
+"""Nothing else needs these folders. Only the `ENTRY_POINTS` import them."""
+ENTRY_POINTS = {"__init__", "__main__", "cli", "evidence"}
 
 # What each folder may import, besides itself and `SHARED`. A subfolder with its own
 # row is not part of its parent here. A name without a row allows only that module.
@@ -32,7 +37,9 @@ MAY_IMPORT: dict[str, set[str]] = {
     "backend": {"mvcc.kv", "mvcc.revision"},
     "engine": CORE - {"peer"},
     "server": COMPONENTS | {"memory", "memory.inspection", "pb", "wire"},
+    "report": MODEL | {"memory.inspection"},
     "client": {"memory.inspection.model", "pb"},
+    "probe": {"backend", "client", "memory", "pb", "server.settings", "wal"},
     "node": {"backend", "engine", "lease", "mvcc", "raft", "watch", "pb", *MODEL}
     | {"client.calls", "client.errors"}
     | {"server.rpc.rpc_errors", "server.settings.config"},
@@ -41,36 +48,34 @@ MAY_IMPORT: dict[str, set[str]] = {
     | {"memory.go_numbers"},
     "memory.datadir": {"backend", "engine", "memory", "mvcc", "raft", "wal"},
     "memory.inspection": COMPONENTS | MODEL | {"memory.datadir"},
-    "diagnosis": set(),
-    "diagnosis.evidence": MODEL
-    | {"backend", "client", "memory.datadir", "pb", "server.settings", "wal"},
-    "diagnosis.doctor": MODEL
-    | {"client.credentials", "diagnosis.evidence", "server.settings"},
-    "diagnosis.report": MODEL
-    | {"diagnosis.doctor", "diagnosis.evidence", "memory.inspection.model"},
-    "diagnosis.view": {"diagnosis.doctor", "diagnosis.evidence", "diagnosis.report"},
-    "trace": COMPONENTS | MODEL | {"diagnosis.doctor", "diagnosis.report", "server"},
+    "trace": COMPONENTS | MODEL | {"report", "server"},
     "embedded": COMPONENTS
     | {"client", "memory.datadir", "memory.inspection", *MODEL}
     | {"pb", "server", "trace"},
     # Users catch the same startup errors, whichever process runs the member.
-    "embedded.cluster": CLUSTER
-    | {"diagnosis.evidence", "memory.capture", "server.errors", "server.settings"},
-    "testing": CLUSTER | {"node"},
-    "tools": set(),
-    "tools.comparison": CLUSTER
-    | {"diagnosis.evidence", "memory", "memory.predict", "node"}
+    "embedded.cluster": {"client", "embedded", "memory.capture", "pb", "probe"}
     | {"server.errors", "server.settings"},
-    "tools.explore": CLUSTER
-    | MODEL
-    | {"diagnosis.report", "diagnosis.view.local", "engine.compactor"}
-    | {"memory.inspection", "server.errors", "server.rpc.statistics"},
-    "tools.lab": MODEL
-    | {"client", "diagnosis.evidence", "diagnosis.report", "embedded.cluster"}
-    | {"memory.inspection", "server.errors"},
+    "testing": {
+        "client",
+        "embedded",
+        "embedded.cluster",
+        "node",
+        "pb",
+    },
+    "diagnosis": set(),
+    "diagnosis.evidence": MODEL
+    | {"backend", "client", "memory.datadir", "pb", "probe", "server.settings", "wal"},
+    "diagnosis.doctor": MODEL
+    | {"client.credentials", "diagnosis.evidence", "probe", "server.settings"},
+    "diagnosis.pages": MODEL | {"diagnosis.doctor", "diagnosis.evidence", "report"},
+    "diagnosis.view": {"diagnosis.doctor", "diagnosis.evidence", "diagnosis.pages"}
+    | {"memory", "probe", "report"},
+    "tools": set(),
+    "tools.comparison": USES,
+    "tools.explore": USES | {"engine.compactor", "server.rpc.statistics"},
+    "tools.lab": USES,
     # Users copy the demo, so it imports the public names from `miniet` itself.
-    "tools.demo": {"__init__", "client", "diagnosis.report", "embedded", "memory"}
-    | {"memory.inspection", "pb", "trace"},
+    "tools.demo": USES | {"__init__"},
     "evidence": {"diagnosis.evidence"},
 }
 # The allowed imports among the server's subpackages. Each may import `errors`. Modules
@@ -85,6 +90,12 @@ SERVER_MAY_IMPORT: dict[str, set[str]] = {
     "transport": {"settings", "rpc", "http"},
     "peers": {"settings", "rpc", "http", "member", "transport"},
 }
+# The entries of a folder in import order: each imports only from those before it.
+ORDER_INSIDE = {
+    "embedded": "processes setup proxy link data faults time_travel sizes budget "
+    "async_server hosting controls server cluster",
+    "trace": "keys data output memory_trace tracer",
+}
 # These modules decode entries or key-value pairs with protobuf, but no message outlives
 # the decoding function.
 ALSO_MAY_IMPORT = {"engine.request_codec": {"pb"}, "mvcc.bulk": {"pb"}}
@@ -95,24 +106,24 @@ ALSO_MAY_IMPORT["testing.validation"] = {"engine"}
 
 # The folders or modules that may use each library.
 ONLY_IN: dict[str, set[str]] = {
-    "asyncio": {"server", "embedded", "testing.caches", "trace.block"} | PROGRAMS,
+    "asyncio": {"server", "embedded", "testing.caches", "trace.tracer.block"}
+    | PROGRAMS,
     "grpc": {"client", "testing"} | PROGRAMS,
     "uvloop": {"server"} | COMMANDS,
     **{name: {"common.system"} for name in ("ctypes", "fcntl", "resource")},
     "hpack": {"wire"},
     "httptools": {"server"},
-    "prometheus_client": {"server", "diagnosis.evidence"},
+    "prometheus_client": {"server", "probe.metrics"},
     "trustme": {"embedded.setup.security"},
-    "google": {"pb", "embedded", "server", "client", "diagnosis.evidence", "node"}
-    | {"tools.comparison"},
+    "google": {"pb", "embedded", "server", "client", "node", "tools.comparison"},
     "lmdb": {"backend"},
     "msgspec": {"memory.records"},
     "crc32c": {"common.checksum"},
     "sortedcontainers": COMPONENTS,
     "click": COMMANDS,
-    "rich": {"diagnosis.report", "tools.lab", "trace.layout"} | PROGRAMS,
-    "plotly": {"diagnosis.report.html.writer"},
-    "matplotlib": {"diagnosis.report.plot", "trace.chart"},
+    "rich": {"common.table", "cli"},
+    "plotly": {"report.html.writer"},
+    "matplotlib": {"report.plot"},
     "pytest": {"pytest_plugin"},
     "hypothesis": {"testing"},
     "bcrypt": {"server.services.passwords", "server.member.logged_passwords"},
@@ -176,11 +187,9 @@ def row_of(name: str) -> str:
 
 
 def documented_order() -> list[str]:
-    """Return the entries of `miniet/` in the import order of `docs/architecture.md`."""
-    page = (ROOT / "docs/architecture.md").read_text("utf-8")
-    section = page.partition("## Imports")[2].partition("\n## ")[0]
-    layers = "".join(re.findall(r"(?m)^\d\. .*", section))
-    return re.findall(r"`(\w+)`", layers)
+    """Return the folders of `miniet/` in the import order of `docs/architecture.md`."""
+    tree = (ROOT / "docs/architecture.md").read_text("utf-8").split("```")[1]
+    return re.findall(r"(?m)^.{10}(\w+)/", tree)[::-1]
 
 
 def upward_imports(modules: Modules) -> Iterator[str]:
@@ -195,6 +204,30 @@ def upward_imports(modules: Modules) -> Iterator[str]:
             yield (
                 f"{module.at(found.line)}: {module.package} imports {found.target} "
                 "(which comes later in docs/architecture.md)"
+            )
+
+
+def optional_imports(modules: Modules) -> Iterator[str]:
+    """Only the entry points import an optional folder from outside it."""
+    for module, found in _own_imports(modules):
+        target = row_of(found.target).partition(".")[0]
+        if target in OPTIONAL and module.package not in {target, *ENTRY_POINTS}:
+            yield (
+                f"{module.at(found.line)}: {module.package} imports {found.target} "
+                f"(only {', '.join(sorted(ENTRY_POINTS))} import an optional folder)"
+            )
+
+
+def upward_imports_inside(modules: Modules) -> Iterator[str]:
+    """The entries of a folder import each other in the order of `ORDER_INSIDE`."""
+    for module, found in _own_imports(modules):
+        order = ORDER_INSIDE.get(module.package, "").split()
+        own, other = (name.split(".")[1:3] for name in (module.name, found.target))
+        is_inside = order and len(own) == len(other) == 2 and own[0] == other[0]
+        if is_inside and order.index(other[1]) > order.index(own[1]):
+            yield (
+                f"{module.at(found.line)}: {own[1]} imports {found.target} "
+                "(which comes later in ORDER_INSIDE)"
             )
 
 

@@ -35,6 +35,30 @@ CASES: list[tuple[str, Rule, dict[str, str], str | None]] = [
         "trace/page.py:2",
     ),
     (
+        "a tool imports the doctor, even lazily",
+        rules.optional_imports,
+        {"tools/lab/run.py": "def f():\n    import miniet.diagnosis.doctor\n"},
+        "tools/lab/run.py:2",
+    ),
+    (
+        "the plugin imports a tool",
+        rules.optional_imports,
+        {"pytest_plugin.py": "import miniet.tools.lab\n"},
+        "pytest_plugin.py:1",
+    ),
+    (
+        "a command joins a tool and the doctor",
+        rules.optional_imports,
+        {"cli/lab.py": "import miniet.tools.lab\nimport miniet.diagnosis.pages\n"},
+        None,
+    ),
+    (
+        "a trace's data imports its output",
+        rules.upward_imports_inside,
+        {"trace/data/end.py": "import miniet.trace.keys\nimport miniet.trace.output\n"},
+        "trace/data/end.py:2",
+    ),
+    (
         "a folder imports its own later subfolder",
         rules.foreign_imports,
         {"memory/capture.py": "from . import counts\nimport miniet.memory.datadir\n"},
@@ -137,7 +161,7 @@ CASES: list[tuple[str, Rule, dict[str, str], str | None]] = [
             "engine/request_codec.py": "from miniet.pb import rpc_pb2\n",
             "server/services/kv.py": "from miniet.engine import Engine\n",
             "mvcc/store.py": "from .txn import ReadTxn\nimport miniet.errors\n",
-            "cli.py": "import miniet.diagnosis.report\n",
+            "cli.py": "import miniet.diagnosis.pages\n",
             "lease/__init__.py": "",
             "common/__init__.py": "",
         },
@@ -164,8 +188,8 @@ CASES: list[tuple[str, Rule, dict[str, str], str | None]] = [
     (
         "a library nobody decided on",
         rules.forbidden_libraries,
-        {"diagnosis/report/text.py": "import numpy\n"},
-        "diagnosis/report/text.py:1",
+        {"report/text.py": "import numpy\n"},
+        "report/text.py:1",
     ),
     (
         "the core reads the wall clock",

@@ -11,6 +11,8 @@ from tests.repository.architecture.sources import ROOT, read_tree
 RULES: list[Callable[[rules.Modules], Iterator[str]]] = [
     rules.foreign_imports,
     rules.upward_imports,
+    rules.optional_imports,
+    rules.upward_imports_inside,
     rules.imports_inside_server,
     rules.forbidden_libraries,
     rules.opened_files,
@@ -39,14 +41,14 @@ def test_every_package_is_in_the_allowed_imports_table() -> None:
 
 def test_every_package_has_a_documented_layer() -> None:
     packages = {path.parent.name for path in ROOT.glob("miniet/*/__init__.py")}
-    assert set(rules.documented_order()) == packages | rules.SHARED
+    assert set(rules.documented_order()) == packages
 
 
 def test_architecture_page_lists_every_package_directory() -> None:
     tree = (ROOT / "docs/architecture.md").read_text("utf-8").split("```")[1]
     folders = {path.parent.name for path in ROOT.glob("miniet/*/__init__.py")}
     folders |= {row.partition(".")[2] for row in rules.MAY_IMPORT if "." in row}
-    assert set(re.findall(r"(?m)^ +(\w+)/", tree)) == folders
+    assert set(re.findall(r"(\w+)/", tree)) == folders
 
 
 def test_packages_and_modules_listed_for_compilation_exist() -> None:
