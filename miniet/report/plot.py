@@ -3,6 +3,8 @@
 matplotlib is an optional extra and is imported when a plot is made.
 """
 
+from __future__ import annotations
+
 from collections.abc import Iterable, Sequence
 from contextlib import AbstractContextManager
 from textwrap import fill

@@ -4,12 +4,13 @@ import re
 
 import pytest
 
-from miniet.report.text import render, write
+from miniet.report.text import write
 from miniet.tools.lab import Options, Scenario, run_scenario, target_of
 from miniet.tools.lab.output.page import summary_page
 from miniet.tools.lab.run import FORMAT, Run
 from tests.conformance.api.conftest import NEEDS_ETCD
 from tests.conformance.api.targets import etcd_binary
+from tests.support.lab_pages import run_text
 
 MINIET = "embedded"
 ETCD = etcd_binary() or ""
@@ -22,7 +23,7 @@ TARGETS = pytest.mark.parametrize(
 def run(scenario: Scenario, target: str, scale: float) -> Run:
     """Run an experiment; check that it fits 80 columns and round-trips through JSON."""
     result = run_scenario(scenario, Options(target=target_of(target), scale=scale))
-    assert max(map(len, render(result).splitlines())) <= 80
+    assert max(map(len, run_text(result).splitlines())) <= 80
     assert_readable(result)
     for variant in result.variants:
         if prediction := variant.stages[-1].prediction:

@@ -3,7 +3,7 @@
 import math
 import time
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager, ExitStack
+from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Protocol
@@ -21,7 +21,7 @@ from miniet.tools.lab.figures import etcd_of, leaders
 from miniet.tools.lab.machine import Need
 from miniet.tools.lab.run import Run, Table, Variant
 from miniet.tools.lab.subject import Progress, Subject, SubjectContext
-from miniet.tools.lab.target import PREFIX, Embedded, Running, Servers, Setup, Target
+from miniet.tools.lab.target import PREFIX, Embedded, Running, Setup, Target
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -144,9 +144,8 @@ class Lab:
         context = SubjectContext(options.clock, options.progress, prefix.encode())
         enter = self.running.enter_context
         directory = enter(TemporaryDirectory())
-        servers: AbstractContextManager[Servers]
-        servers = options.target.start(setup, options.emulate, Path(directory))
-        return enter(Subject(setup, enter(servers), context))
+        servers = enter(options.target.start(setup, options.emulate, Path(directory)))
+        return enter(Subject(setup, servers, context))
 
 
 def check_run(scenario: Scenario, options: Options) -> None:

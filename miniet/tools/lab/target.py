@@ -81,7 +81,7 @@ class Embedded:
 
     def start(
         self, setup: Setup, emulate: str, directory: Path
-    ) -> AbstractContextManager[Cluster]:
+    ) -> AbstractContextManager[Servers]:
         flags = ["--unsafe-no-fsync", *setup.flags]
         if setup.is_traced:
             flags.append("--memory-trace")
@@ -121,7 +121,7 @@ class Binary:
 
     def start(
         self, setup: Setup, emulate: str, directory: Path
-    ) -> AbstractContextManager[Cluster]:
+    ) -> AbstractContextManager[Servers]:
         cluster = Cluster(
             setup.members,
             directory,
@@ -189,7 +189,7 @@ class Running:
 
     def start(
         self, setup: Setup, emulate: str, directory: Path
-    ) -> AbstractContextManager[RunningServer]:
+    ) -> AbstractContextManager[Servers]:
         return nullcontext(self._server)
 
 

@@ -9,10 +9,11 @@ import pytest
 
 import miniet
 from miniet.client import EtcdClient
+from miniet.diagnosis.doctor.ledger import ledger_of
+from miniet.diagnosis.evidence import Evidence
 from miniet.memory.parts import Part
 from miniet.tools.lab import Lab, LabError, Options, Setup, run_scenario, target_of
 from miniet.tools.lab.machine import Need
-from miniet.tools.lab.output.moments import Moment
 from miniet.tools.lab.run import Run
 from miniet.tools.lab.runner import Findings
 from miniet.tools.lab.scenarios import (
@@ -173,7 +174,7 @@ def test_memory_breakdown_and_inspection_report_the_same_raft_log_size():
             subject.put_all([(b"key", bytes(128))] * 1000)
             subject.stage("loaded")
     (stage,) = lab.variants[0].stages
-    in_ledger = Moment(0, stage.capture).ledger().size(Part.RAFT_LOG)
+    in_ledger = ledger_of(Evidence(capture=stage.capture)).size(Part.RAFT_LOG)
     assert in_ledger == stage.inspection.raft_log.size.miniet_bytes
 
 

@@ -7,9 +7,11 @@ from functools import cache
 import pytest
 
 from miniet.common.units import MIB
+from miniet.diagnosis.pages.ledger import split_capture
 from miniet.memory.parts import Part
+from miniet.report.palette import PARTS
 from miniet.tools.lab.figures import stage_of
-from miniet.tools.lab.output.moments import growth_above, moments
+from miniet.tools.lab.output.moments import points_of
 from miniet.tools.lab.run import captures_of
 from miniet.tools.lab.scenarios import SCENARIOS
 from tests.support.lab_pages import run_drawings, run_html
@@ -58,9 +60,9 @@ def test_chart_attributes_the_spike_of_an_expensive_range_to_range_responses():
     (variant,), (chart,) = result.variants, result.charts
     before = stage_of(variant, "restarted").capture.process.resident_bytes
     assert max(chart.series[0].values) == peak_bytes(variant) - before
-    ledgers = [moment.ledger() for moment in moments(variant)]
-    grown = growth_above(ledgers[0], max(ledgers, key=lambda each: each.total_bytes))
-    assert max(grown, key=grown.get) is Part.RANGES
+    points = points_of(variant, split_capture)
+    grown = max(points, key=lambda point: point.stack.total_bytes).growth
+    assert max(grown.shares, key=grown.size) is PARTS[Part.RANGES]
 
 
 def test_charted_raft_log_length_oscillates_between_the_bounds_set_by_the_flags():
@@ -87,6 +89,7 @@ def test_leader_keeps_its_log_after_sending_a_snapshot():
 def test_case_study_attributes_entry_payloads_to_the_raft_log_in_every_variant():
     for variant in experiment("case-study").variants:
         # Between stages, writes go on while a sample reads RSS and then the counts.
-        for moment in (each for each in moments(variant) if each.stage):
-            payload = moment.capture.counts.raft_payload_bytes
-            assert moment.ledger().size(Part.RAFT_LOG) >= 0.9 * payload - MIB
+        for stage in variant.stages:
+            payload = stage.capture.counts.raft_payload_bytes
+            stack = split_capture(stage.capture)
+            assert stack.size(PARTS[Part.RAFT_LOG]) >= 0.9 * payload - MIB

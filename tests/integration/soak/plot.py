@@ -8,8 +8,9 @@ from typing import Any
 from matplotlib import rc_context
 from matplotlib.figure import Figure
 
+from miniet.diagnosis.doctor.ledger import ledger_of
+from miniet.diagnosis.evidence import Evidence
 from miniet.report.palette import COLOURS
-from miniet.tools.lab.output.moments import Moment
 from tests.integration.soak.checks import MIB
 from tests.integration.soak.soak import Result
 
@@ -92,7 +93,7 @@ def _draw(result: Result) -> Figure:
 
 
 def _draw_memory(panel: Any, result: Result, times: list[float]) -> None:
-    ledgers = [Moment(point.time_s, point.capture).ledger() for point in result.points]
+    ledgers = [ledger_of(Evidence(capture=point.capture)) for point in result.points]
     parts = [part for part in COLOURS if any(each.size(part) for each in ledgers)]
     panel.stackplot(
         times,

@@ -115,7 +115,8 @@ ONLY_IN: dict[str, set[str]] = {
     "httptools": {"server"},
     "prometheus_client": {"server", "probe.metrics"},
     "trustme": {"embedded.setup.security"},
-    "google": {"pb", "embedded", "server", "client", "node", "tools.comparison"},
+    "google": {"pb", "embedded", "server", "client", "diagnosis.evidence", "node"}
+    | {"tools.comparison"},
     "lmdb": {"backend"},
     "msgspec": {"memory.records"},
     "crc32c": {"common.checksum"},

@@ -48,7 +48,7 @@ def test_architecture_page_lists_every_package_directory() -> None:
     tree = (ROOT / "docs/architecture.md").read_text("utf-8").split("```")[1]
     folders = {path.parent.name for path in ROOT.glob("miniet/*/__init__.py")}
     folders |= {row.partition(".")[2] for row in rules.MAY_IMPORT if "." in row}
-    assert set(re.findall(r"(\w+)/", tree)) == folders
+    assert set(re.findall(r"\b([a-z]+)/", tree)) == folders
 
 
 def test_packages_and_modules_listed_for_compilation_exist() -> None:

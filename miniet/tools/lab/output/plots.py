@@ -1,5 +1,7 @@
 """PNG plots of a lab run: its answer, RSS, prediction and growth."""
 
+from __future__ import annotations
+
 import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path

@@ -5,12 +5,14 @@ from pathlib import Path
 import pytest
 from matplotlib.text import Text
 
+from miniet.diagnosis.pages.ledger import split_capture
 from miniet.memory.counts import Counts
 from miniet.memory.parts import Part
 from miniet.memory.process import ProcessMemory
 from miniet.report import plot
 from miniet.report.chart import Chart, Series
-from miniet.tools.lab.output.moments import Moment, component_growth, moments
+from miniet.report.palette import PARTS
+from miniet.tools.lab.output.moments import component_growth, points_of
 from miniet.tools.lab.run import Variant
 from tests.support.lab_pages import run_drawings, save_plots
 from tests.support.report_records import (
@@ -91,19 +93,20 @@ def test_missing_matplotlib_error_suggests_pip_install(
 def test_memory_breakdown_sums_to_rss(resident_mib: int) -> None:
     stage = run().variants[0].stages[1]
     process = replace(stage.capture.process, resident_bytes=resident_mib * MIB)  # type: ignore[type-var]
-    ledger = Moment(0, replace(stage.capture, process=process)).ledger()
-    assert ledger.total_bytes == resident_mib * MIB
-    assert min(entry.size_bytes for entry in ledger.entries) >= 0
+    stack = split_capture(replace(stage.capture, process=process))
+    assert stack.total_bytes == resident_mib * MIB
+    assert min(map(stack.size, stack.shares)) >= 0
 
 
 def test_memory_breakdown_shows_the_freed_go_heap_separately() -> None:
     loaded = real_run().variants[0].stages[1].capture
-    freed = Moment(0, loaded).ledger().size(Part.FREED_HEAP)
+    freed = split_capture(loaded).size(PARTS[Part.FREED_HEAP])
     assert freed == pytest.approx(1012 * MIB, rel=0.1)
 
 
 def test_time_series_lists_experiment_stages_and_samples_in_time_order() -> None:
-    found = [moment for moment in moments(run().variants[0]) if not moment.is_peak]
+    points = points_of(run().variants[0], split_capture)
+    found = [point for point in points if "peak" not in point.note]
     assert [moment.time_s for moment in found[:3]] == [0.0, 1.0, 2.0]
     assert [moment.stage for moment in found if moment.stage] == [
         "started",
@@ -118,7 +121,7 @@ def test_capture_without_process_data_is_left_out_of_the_time_series() -> None:
         capture("", Counts(), ProcessMemory(resident_bytes=1)), process=None
     )
     stage = replace(run().variants[0].stages[0], capture=blind)
-    assert moments(Variant(name="", stages=[stage])) == []
+    assert points_of(Variant(name="", stages=[stage]), split_capture) == []
 
 
 def test_growth_comes_from_tracemalloc_if_the_first_and_last_captures_have_it() -> None:
