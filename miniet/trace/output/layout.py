@@ -39,7 +39,8 @@ def component_lines(
     table += [(r.name, r.growth, r.maximum, _shape(times_s, r.sizes)) for r in rows]
     if marks:
         table.append(("marks", "", "", _marks(samples.all, marks)))
-    return [*table_lines(table, "<>><", (21, 11, 12)), *wrapped(_legend(marks))]
+    lines = [f"{name:<21}{a:>13}{b:>14}  {shape}" for name, a, b, shape in table]
+    return [*lines, *wrapped(_legend(marks))]
 
 
 def _legend(marks: Sequence[Mark]) -> list[str]:
