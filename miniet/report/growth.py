@@ -1,4 +1,4 @@
-"""Make tables of the changes between two captures."""
+"""The document that shows the changes between two captures."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import fields

@@ -90,4 +90,5 @@ def moment(time_s: float) -> str:
 
 
 def capture_label(capture: Capture) -> str:
+    """Return a capture's product, followed by its label if it has one."""
     return f"{capture.product}{f', {capture.label}' if capture.label else ''}"

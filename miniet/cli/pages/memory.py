@@ -1,4 +1,4 @@
-"""Make documents from records: a run, a capture, or two captures compared."""
+"""The report of `miniet memory` on one capture, as a document and as a page."""
 
 from collections.abc import Iterator
 
@@ -10,14 +10,9 @@ from miniet.diagnosis.evidence.model import Evidence
 from miniet.diagnosis.pages.ledger import container_blocks, resident_sheet
 from miniet.memory.capture import Capture
 from miniet.memory.predict.prediction import Prediction
-from miniet.report.document import (
-    Block,
-    Document,
-    Facts,
-    Paragraph,
-)
+from miniet.report.document import Block, Document, Facts, Paragraph
 from miniet.report.html.flame import Flame
-from miniet.report.html.flame_pages import _page
+from miniet.report.html.flame_pages import flame_page
 from miniet.report.html.page import Page
 from miniet.report.labels import capture_label, field_label, moment
 
@@ -92,4 +87,4 @@ def memory_page(
     traced, flames = capture.traced, []
     if traced is not None:
         flames.append(Flame("Allocated since tracing began", traced.lines))
-    return _page(capture_page(capture, prediction, ledger), flames)
+    return flame_page(capture_page(capture, prediction, ledger), flames)

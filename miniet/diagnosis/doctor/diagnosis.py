@@ -24,11 +24,7 @@ from miniet.diagnosis.doctor.findings.period import (
 from miniet.diagnosis.doctor.findings.raft import filling_note, large_or_filling_log
 from miniet.diagnosis.doctor.findings.release import release_leak
 from miniet.diagnosis.doctor.ledger import Ledger
-from miniet.diagnosis.doctor.limit import (
-    ReducedLimit,
-    advise,
-    may_cover_old_wal,
-)
+from miniet.diagnosis.doctor.limit import ReducedLimit, advise, may_cover_old_wal
 from miniet.diagnosis.doctor.operations import OPERATIONS
 from miniet.diagnosis.doctor.period import Period
 from miniet.diagnosis.doctor.retention import growth_note

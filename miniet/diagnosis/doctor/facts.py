@@ -25,10 +25,7 @@ from miniet.diagnosis.doctor.thresholds import (
 )
 from miniet.diagnosis.evidence.model import KeySize, RecordSizes, RequestGroup
 from miniet.memory.parts import Part
-from miniet.memory.predict.calibration import (
-    BATCH_OPERATIONS,
-    READ_COPIES,
-)
+from miniet.memory.predict.calibration import BATCH_OPERATIONS, READ_COPIES
 from miniet.memory.predict.limit import DEFRAGMENTED_COPIES
 
 _RECORD_BYTES = 50

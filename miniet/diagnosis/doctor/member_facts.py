@@ -15,19 +15,14 @@ from miniet.memory.capture import Source
 from miniet.memory.counts import Counts
 from miniet.memory.go_numbers import go_integer
 from miniet.memory.predict import profile_of
-from miniet.memory.predict.calibration import (
-    HEAP_MIN_BYTES,
-    SEGMENT_BYTES,
-)
+from miniet.memory.predict.calibration import HEAP_MIN_BYTES, SEGMENT_BYTES
 from miniet.memory.predict.go_model import parse_go_limit, parse_gogc
 from miniet.memory.predict.limit import CACHE_BYTES
 from miniet.memory.predict.raft_log import CATCH_UP
 from miniet.probe.counts import ASSUMED_KEY_BYTES
 from miniet.probe.flags import parse_flag
 from miniet.probe.metrics import STARTED, MetricSample
-from miniet.probe.traffic import (
-    Traffic,
-)
+from miniet.probe.traffic import Traffic
 from miniet.releases import release_of
 
 DEFAULT_HEAP_FACTOR = 2.0

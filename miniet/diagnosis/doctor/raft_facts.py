@@ -44,12 +44,7 @@ from miniet.diagnosis.evidence.model import WalWrites
 from miniet.memory.go_numbers import go_integer
 from miniet.memory.predict.limit import LEARNT_ENTRIES, MARGIN, is_learnt
 from miniet.memory.predict.raft_log import CATCH_UP, LogLength, Replication
-from miniet.probe.traffic import (
-    DELETE_TOTAL,
-    FROM_WAL,
-    LEASES_REVOKED,
-    V2_WRITES,
-)
+from miniet.probe.traffic import DELETE_TOTAL, FROM_WAL, LEASES_REVOKED, V2_WRITES
 from miniet.releases import CATCHUP_ENTRIES, MAX_REQUEST_BYTES, MAX_TXN_OPS
 
 _TXNS_OF_SEVERAL_OPERATIONS = ("etcd_mvcc_txn_total", "etcd_debugging_mvcc_txn_total")

@@ -8,11 +8,7 @@ from miniet.common.units import MIB, duration, rough_size, size
 from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.finding import Finding, How, Step
 from miniet.diagnosis.doctor.rates import peak_growth
-from miniet.diagnosis.doctor.thresholds import (
-    QUOTA_SHARE,
-    ROOMY_SHARE,
-    WASTE_BYTES_MIN,
-)
+from miniet.diagnosis.doctor.thresholds import QUOTA_SHARE, ROOMY_SHARE, WASTE_BYTES_MIN
 from miniet.memory.go_numbers import go_integer
 from miniet.memory.predict.calibration import BATCH_OPERATIONS
 from miniet.memory.predict.planned_member import pair_bytes

@@ -3,18 +3,9 @@
 import re
 from collections.abc import Mapping
 
-from miniet.diagnosis.evidence.model import (
-    Configuration,
-    Setting,
-)
+from miniet.diagnosis.evidence.model import Configuration, Setting
 from miniet.memory.predict.go_model import parse_go_limit
-from miniet.probe.flags import (
-    GO_VARIABLES,
-    KEPT,
-    Form,
-    Settings,
-    parse_flag,
-)
+from miniet.probe.flags import GO_VARIABLES, KEPT, Form, Settings, parse_flag
 
 DISTINCTIVE = KEPT - {"name", "data-dir", "wal-dir", "enable-pprof", "auth-token"}
 """The flags in `KEPT` that other programs do not have, and that therefore identify

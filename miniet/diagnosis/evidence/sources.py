@@ -23,10 +23,7 @@ from pathlib import PurePath
 from typing import Any
 
 from miniet.client import ClientError
-from miniet.client.endpoint import (
-    is_path,
-    split_endpoints,
-)
+from miniet.client.endpoint import is_path, split_endpoints
 from miniet.diagnosis.evidence.deployment import with_cluster_context
 from miniet.diagnosis.evidence.disk.files import name_of, read_path
 from miniet.diagnosis.evidence.endpoint.live import read_endpoint

@@ -18,12 +18,7 @@ from miniet.diagnosis.pages.steps import step_blocks
 from miniet.memory.capture import Capture, Source
 from miniet.memory.parts import Part
 from miniet.memory.predict.limit import MemoryLimit, Term
-from miniet.report.document import (
-    Block,
-    Document,
-    Heading,
-    Paragraph,
-)
+from miniet.report.document import Block, Document, Heading, Paragraph
 from miniet.report.series import SMALL_SHARE
 
 WHOLE_COUNT = 3

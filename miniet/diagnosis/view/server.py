@@ -7,10 +7,7 @@ from typing import Any
 from urllib.parse import parse_qsl
 
 from miniet.common.terminal import escape, escape_lines
-from miniet.diagnosis.pages.html_page import (
-    Age,
-    diagnosis_page,
-)
+from miniet.diagnosis.pages.html_page import Age, diagnosis_page
 from miniet.diagnosis.view.form import submit
 from miniet.diagnosis.view.monitor import Reading
 from miniet.report.html.bundle import read_asset

@@ -7,14 +7,7 @@ from itertools import groupby
 
 from miniet.common.terminal import escape_lines
 from miniet.common.units import size
-from miniet.report.document import (
-    BarChart,
-    Block,
-    Command,
-    Facts,
-    Heading,
-    Paragraph,
-)
+from miniet.report.document import BarChart, Block, Command, Facts, Heading, Paragraph
 from miniet.report.sheet import Column, Sheet
 
 _DATE = re.compile(r"\b\d{4}-\d\d-\d\d\b")

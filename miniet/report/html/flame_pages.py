@@ -1,4 +1,4 @@
-"""Pages with flame graphs."""
+"""Pages that open with flame graphs, such as the difference between two captures."""
 
 from collections.abc import Iterable
 
@@ -18,10 +18,11 @@ def diff_page(before: Capture, after: Capture, peak: Flame | None = None) -> Pag
     """
     flames = [*growth_flames(compare(before, after)), *filter(None, [peak])]
     flames.sort(key=lambda flame: -flame.total_bytes)
-    return _page(growth_page(before, after), flames)
+    return flame_page(growth_page(before, after), flames)
 
 
-def _page(document: Document, flames: Iterable[Flame]) -> Page:
+def flame_page(document: Document, flames: Iterable[Flame]) -> Page:
+    """Return a document as a page, below the flame graphs that are not empty."""
     return Page(
         headline=document.title,
         flames=[flame for flame in flames if flame.total_bytes],

@@ -12,6 +12,7 @@ import miniet
 from miniet.common.units import KIB, MIB, signed_size
 from miniet.memory import stacks
 from miniet.memory.compare import compare
+from miniet.memory.components import Component
 from miniet.report.growth import growth_sheets
 from miniet.trace.memory_trace import result_of
 from tests.support.proc import needs_proc
@@ -135,3 +136,13 @@ def test_tracemalloc_snapshots_of_a_trace_equal_those_in_its_captures(trace):
         saved = stacks.unpack(end.traced.packed_snapshot, end.traced.frame_count)
         assert Counter(snapshot.traces) == Counter(saved.traces)
         assert snapshot.traceback_limit == saved.traceback_limit
+
+
+def test_report_without_scripts_names_the_components_as_the_table_does(tmp_path):
+    with miniet.Server() as etcd, etcd.trace_memory() as trace:
+        etcd.client().put("key", "value")
+    trace.save_report(path := tmp_path / "trace.html")
+    still = re.search("<noscript>(.*)</noscript>", path.read_text(), re.DOTALL)[1]
+    labels = set(re.findall(r'"text">([^<]*)</td><td>[^<]*</td><td><meter', still))
+    assert "connections, requests" in labels
+    assert labels <= {"smaller parts", *(each.label for each in Component)}

@@ -59,3 +59,8 @@ def test_import_allocations_are_not_attributed_to_the_importer():
     assert owner_of([importer, MVCC]) is None
     # A user's module may fill a store while it is being imported.
     assert owner_of([MVCC, importer]) == (Component.MVCC, MVCC)
+
+
+@pytest.mark.parametrize("file", ["memory/capture.py", "trace/tracer/sampler.py"])
+def test_measuring_code_is_not_attributed_to_the_component_that_calls_it(file):
+    assert owner_of([LIBRARY, (f"{HOME}/{file}", 1), RAFT]) is None

@@ -3,13 +3,7 @@ from html.parser import HTMLParser
 import pytest
 
 from miniet.memory.parts import Part
-from miniet.report.document import (
-    Block,
-    Command,
-    Facts,
-    Heading,
-    Paragraph,
-)
+from miniet.report.document import Block, Command, Facts, Heading, Paragraph
 from miniet.report.html.page import Page
 from miniet.report.html.writer import write_page
 from miniet.report.palette import COLOURS

@@ -8,10 +8,7 @@ from pathlib import PurePosixPath
 
 from miniet.common.system import is_in_memory
 from miniet.common.units import MIB
-from miniet.diagnosis.evidence.configuration import (
-    configuration_of,
-    is_valid,
-)
+from miniet.diagnosis.evidence.configuration import configuration_of, is_valid
 from miniet.diagnosis.evidence.model import Evidence, Identity, Kind
 from miniet.probe.flags import GO_VARIABLES, TUNING, Settings
 

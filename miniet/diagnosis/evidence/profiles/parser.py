@@ -10,12 +10,7 @@ from itertools import islice
 from typing import Any
 
 from miniet.common.protowire import fields, read_varint
-from miniet.probe.heap_profile import (
-    COLUMNS,
-    HeapProfile,
-    Row,
-    stacks_of,
-)
+from miniet.probe.heap_profile import COLUMNS, HeapProfile, Row, stacks_of
 
 _FRAMES_MAX = 128
 _CALLEES_MAX = 10

@@ -2,12 +2,7 @@ from dataclasses import replace
 
 import pytest
 
-from miniet.cli.pages.forecast import (
-    Forecast,
-    dominant,
-    forecast_page,
-    remainder,
-)
+from miniet.cli.pages.forecast import Forecast, dominant, forecast_page, remainder
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
 from miniet.memory.predict import Band, Prediction

@@ -15,14 +15,7 @@ from miniet.report.palette import PARTS
 from miniet.tools.lab.output.moments import component_growth, points_of
 from miniet.tools.lab.run import Variant
 from tests.support.lab_pages import run_drawings, save_plots
-from tests.support.report_records import (
-    MIB,
-    START_S,
-    capture,
-    real_run,
-    run,
-    traced,
-)
+from tests.support.report_records import MIB, START_S, capture, real_run, run, traced
 
 PNG = b"\x89PNG\r\n\x1a\n"
 
