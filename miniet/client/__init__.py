@@ -1,7 +1,7 @@
 """A small blocking client for any etcd v3 server.
 
 It covers puts, ranges, leases, watches, compaction and defragmentation, with TLS and
-authentication. `miniet.diagnosis.evidence` uses it to examine a server.
+authentication. `miniet.probe` uses it to examine a server.
 
 Memory: each client holds one connection and the response of the current call.
 """

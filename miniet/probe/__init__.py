@@ -9,6 +9,6 @@
 
 A real etcd does not report the sizes of its data structures. The counts are exact where
 they can be; `Capture.estimated` names the estimated ones, and `Capture.unseen` the
-unavailable ones. Only backends and WALs need Unix-only modules, which are imported on
-use.
+unavailable ones. For an etcd on this machine, some counts come from its WAL and
+backend; the Unix-only modules that read them are imported on use.
 """

@@ -8,9 +8,10 @@
     series            memory over time, as stacked layers
     chart             named values, as bars or lines
     palette           the colour of each layer
-    growth, labels    the tables that compare two captures
+    html              `Page` and `Flame`, and the writer of a self-contained file
+    growth, labels    the comparison of two captures, and the names of their fields
     local             serves a page on loopback, closed to other users and web sites
 
-This package measures nothing and keeps no state. The trace, the doctor and each tool
-build their own documents and pages from these parts.
+This package measures nothing. The trace, the doctor and each tool build their own
+documents and pages from these parts.
 """

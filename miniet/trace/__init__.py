@@ -7,6 +7,8 @@
     output    its text, its HTML page and its chart
     tracer    observes the server
 
+Each of these imports only from those listed before it.
+
 A *row* is one size in the table: a component, the whole heap, or a size of the backend.
 A *mark* is a server event, such as a compaction, or a point that the user has labeled.
 """

@@ -31,7 +31,7 @@ To write a scenario, add a module to `scenarios/` with
 
     def run(lab: Lab) -> None:               the load, as plain code
         puts = lab.scaled(1_000)
-        for subject in lab.subjects(Setup("default"), Setup("small", "--flag=7")):
+        for subject in lab.subjects([Setup("default"), Setup("small", ["--flag=7"])]):
             subject.stage("started")
             subject.put_all((subject.key("foo"), value) for value in values)
             subject.stage("loaded")
