@@ -72,7 +72,7 @@ class Step:
     retention_s: float | None = None
     """The history retention that the step sets, if it sets one."""
     warns_of_quota: bool = False
-    """Whether the step is advised because history at the peak write rate does not fit
+    """Whether the step responds to history that, at the peak write rate, does not fit
     the quota."""
 
     def __post_init__(self) -> None:

@@ -81,8 +81,13 @@ def unless_corrupt(findings: Sequence[Finding]) -> list[Finding]:
     A backup could save the wrong data, a compaction or a defragmentation destroys the
     evidence, and after a restart the wrong member can lead and send its backend.
     """
+
+    def withheld(finding: Finding) -> Finding:
+        step = replace(_SETTLE_FIRST, warns_of_quota=finding.warns_of_quota)
+        return replace(finding, steps=[step], price="", flags={})
+
     return [
-        replace(each, steps=[_SETTLE_FIRST], price="", flags={})
+        withheld(each)
         if is_corrupt(findings) and each.kind not in _SAFE_WHILE_CORRUPT
         else each
         for each in findings

@@ -8,6 +8,7 @@ import pytest
 
 import miniet
 from miniet.common.units import MIB, parse_seconds
+from miniet.diagnosis.doctor.findings.health import unless_corrupt
 from miniet.diagnosis.evidence.key_sizes import KeyTally
 from miniet.diagnosis.evidence.model import Identity
 from miniet.diagnosis.pages.cluster_page import MemberReport, cluster_page
@@ -249,3 +250,10 @@ def test_members_with_similar_peaks_share_one_note():
     report = cluster_report((20, "1h"), (21, "1h"), (22, "1h"))
     assert report.count("does not fit the quota") == 1
     assert re.search(r"Lower the retention to 15 min\. [^[]", report)  # for all members
+
+
+def test_quota_warning_remains_while_a_corrupt_alarm_withholds_the_fixes():
+    [finding] = [f for f in miniet.diagnose(filled(128, 60)).findings if f.retention_s]
+    corrupt = replace(finding, kind="corrupt")
+    _, withheld = unless_corrupt([corrupt, finding])
+    assert (withheld.warns_of_quota, withheld.retention_s) == (True, None)
