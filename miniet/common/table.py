@@ -1,4 +1,4 @@
-"""Align text in columns, for every table that miniet prints.
+"""Align text in columns whose widths depend on their cells.
 
 This uses rich's cell widths, but not its `Table`: a trace or an inspection is often
 printed under tracemalloc, where importing that class would add to the user's snapshots.

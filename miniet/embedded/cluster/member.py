@@ -31,8 +31,8 @@ if TYPE_CHECKING:
     from miniet.server.settings.config import Config
 
 MINIET = (*python_command("miniet"), "serve")
-"""The default command. `Member` does not run it literally: it starts a miniet process
-that also accepts test controls, such as fault injection, through a pipe."""
+"""The default command. With `has_pipe`, `Member` instead starts a miniet process that
+also accepts test controls, such as fault injection, through a pipe."""
 START_S_MAX = 60.0
 """Startup timeout. A restart replays the WAL, which takes seconds per GiB."""
 _PROBE_S = 1.0
@@ -41,7 +41,7 @@ _UNBLOCK_S = 5.0
 `_unblock_startup`. etcd itself retries its startup proposal every 7 s."""
 _REASON_CHARACTERS_MAX = 300
 _EXIT_REASON = re.compile(
-    r"^(panic: |fatal error: |Error\b)"  # printed before a stack trace or usage text
+    r"^(panic: |fatal error: |Error)|not defined"  # before a stack trace or usage
     r"|^(flag provided|flag needs|bad flag|invalid (boolean )?value) "
     r'|"level":"(fatal|panic)"|\t(fatal|panic)\t| [CF] \| '  # etcd's three log formats
     # A removed member logs only this warning, and then exits cleanly.
@@ -235,6 +235,7 @@ class Member(Controls):
 
         Args:
             probe: replaces the check over HTTP, for a server that has only gRPC.
+            timeout_s: replaces `START_S_MAX`.
         Raises:
             StartError: the member exited or timed out.
         """

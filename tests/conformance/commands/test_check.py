@@ -553,6 +553,8 @@ def test_check_rejects_an_endpoint_given_instead_of_a_server_command(etcd, form)
     ("script", "error"),
     [
         ("echo one; printf 'no \\033licence'; exit 3", r"exit code 3: no \x1blicence"),
+        ("echo 'name x is not defined'; echo bye; exit 1", "1: name x is not defined"),
+        ("echo Errors in config; echo usage; exit 1", "1: Errors in config"),
         ("echo waiting; exec sleep 60", "its last output: waiting"),
     ],
 )
