@@ -21,6 +21,7 @@ from miniet.testing.remote import TIMEOUT_S
 from miniet.testing.targets import UNUSED_KEY, is_empty
 
 START_S_MAX = 20.0
+_NAME = "server"
 _DATA_BYTES = 512 << 20
 _LINE_CHARACTERS_MAX = 200
 _FORBIDDEN = re.compile(
@@ -85,6 +86,7 @@ class ServerProcess:
         url, peer_url = (f"http://127.0.0.1:{each}" for each in (port, peer_port))
         self._command = [
             *command,
+            f"--data-dir={directory / _NAME}",  # a wrapper script may read it as $1
             f"--listen-client-urls={url}",
             f"--advertise-client-urls={url}",
             f"--listen-peer-urls={peer_url}",
@@ -107,7 +109,7 @@ class ServerProcess:
         group = ProcessGroup()
         self._running.callback(group.close)
         member = self._member = Member(
-            "server",
+            _NAME,
             self._command,
             f"127.0.0.1:{self._port}",
             self._directory,

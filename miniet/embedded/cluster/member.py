@@ -87,7 +87,7 @@ class Member(Controls):
         """Prepare a member.
 
         Args:
-            command: program and flags, except `--data-dir`.
+            command: program and flags. The member's `--data-dir` is added if missing.
             directory: existing directory for the data and the log file.
             environment: variables to set for the process.
             process_group: a process group other than the caller's, so that Ctrl-C
@@ -210,9 +210,10 @@ class Member(Controls):
                 "a current member from cluster.members"
             )
         self.kill()  # releases the resources of a crashed process
+        flag = f"--data-dir={self.data_dir}"
         with open_private(self.log_path, "wb") as log:
             process = self._process = Process(
-                [*self._command, f"--data-dir={self.data_dir}"],
+                self._command if flag in self._command else [*self._command, flag],
                 self._process_group,
                 has_pipe=self._has_pipe,
                 output=log,
