@@ -19,9 +19,7 @@ COMPONENTS = CORE | {"wal", "backend", "engine"}
 COMMANDS = {"__init__", "__main__", "cli", "pytest_plugin"}
 PROGRAMS = COMMANDS | {"tools.demo", "node.grpc_server"}
 MODEL = {"memory", "memory.predict"}
-# What the programs above the three uses may build on.
-USES = MODEL | {"memory.inspection", "report", "client", "node", "probe", "pb"}
-USES |= {"trace", "embedded", "embedded.cluster", "server.errors", "server.settings"}
+CLUSTER = {"client", "embedded", "embedded.cluster", "pb"}
 OPTIONAL = {"diagnosis", "tools", "cli"}
 """Nothing else needs these folders. Only the `ENTRY_POINTS` import them."""
 ENTRY_POINTS = {"__init__", "__main__", "cli", "evidence"}
@@ -71,11 +69,19 @@ MAY_IMPORT: dict[str, set[str]] = {
     "diagnosis.view": {"diagnosis.doctor", "diagnosis.evidence", "diagnosis.pages"}
     | {"memory", "probe", "report"},
     "tools": set(),
-    "tools.comparison": USES,
-    "tools.explore": USES | {"engine.compactor", "server.rpc.statistics"},
-    "tools.lab": USES,
+    "tools.comparison": CLUSTER
+    | MODEL
+    | {"node", "probe", "server.errors", "server.settings"},
+    "tools.explore": CLUSTER
+    | MODEL
+    | {"engine.compactor", "memory.inspection", "report"}
+    | {"server.errors", "server.rpc.statistics"},
+    "tools.lab": MODEL
+    | {"client", "embedded.cluster", "memory.inspection", "probe", "report"}
+    | {"server.errors"},
     # Users copy the demo, so it imports the public names from `miniet` itself.
-    "tools.demo": USES | {"__init__"},
+    "tools.demo": {"__init__", "client", "embedded", "memory", "memory.inspection"}
+    | {"pb", "report", "trace"},
     "evidence": {"diagnosis.evidence"},
 }
 # The allowed imports among the server's subpackages. Each may import `errors`. Modules
