@@ -200,7 +200,7 @@ def owner_of(
 
 
 def bytes_by_component(profile: HeapProfile) -> dict[str, int]:
-    """Return the bytes in use after the last garbage collection, by `GoComponent`."""
+    """Return how many bytes of Go's live heap each component of etcd holds."""
     sizes: dict[str, int] = dict.fromkeys(GoComponent, 0)
     for stack in profile.stacks:
         if stack.in_use_bytes:

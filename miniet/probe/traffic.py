@@ -131,7 +131,10 @@ class Traffic:
 
     @property
     def startup_index(self) -> int | None:
-        """The commit index at startup; None here, because no metric shows it."""
+        """Raft's commit index when the process started, or None if it is unknown.
+
+        No metric shows it. The doctor overrides this to read it from etcd's log.
+        """
         return None
 
     def _may_have_applied(self, entry_count: int) -> bool:

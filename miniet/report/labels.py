@@ -90,5 +90,5 @@ def moment(time_s: float) -> str:
 
 
 def capture_label(capture: Capture) -> str:
-    """Return a capture's product, followed by its label if it has one."""
+    """Return the server's name and the capture's label, as in `etcd 3.6.14, idle`."""
     return f"{capture.product}{f', {capture.label}' if capture.label else ''}"

@@ -67,7 +67,7 @@ COMPONENTS = {
         (Component.WAL, Part.BUFFERS),
     )
 }
-"""The layers of miniet's Python heap, in stacking order."""
+"""The label and colour of each component in a heap chart, from the bottom up."""
 
 LINE_STYLES = {
     "backend size": ("#737F91", "solid"),

@@ -78,7 +78,7 @@ class Point:
     growth: Stack | None = None
     """The part of `stack` above the idle server. If set, only this is drawn."""
     stage: str = ""
-    """The name of the stage that ended here, if any."""
+    """The step of a workload that ends at this point, such as `all puts`, or ""."""
     note: str = ""
     """Shown while the point is selected."""
     inspection: Inspection | None = None

@@ -42,7 +42,7 @@ def configuration_of(
 
 
 def settings_of(configuration: Configuration) -> Settings:
-    """Return the settings that `configuration` has recorded."""
+    """Convert the flags stored in the evidence to `Settings`, which parses them."""
     values = {name: each.value for name, each in configuration.settings.items()}
     forms = {name: each.form for name, each in configuration.settings.items()}
     return Settings(values, configuration.is_complete, forms)

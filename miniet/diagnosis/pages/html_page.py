@@ -107,10 +107,8 @@ def diagnosis_page(members: Sequence[MemberReport], ages: Sequence[Age] = ()) ->
 
 
 def _track(member: MemberReport) -> Track:
-    timeline, incidents = (
-        member.diagnosis.timeline,
-        (EventKind.OOM_KILL, EventKind.SPIKE),
-    )
+    timeline = member.diagnosis.timeline
+    incidents = (EventKind.OOM_KILL, EventKind.SPIKE)
     return Track(
         member.name,
         [Point(point.time_s, stack_of(point.ledger)) for point in timeline.points],

@@ -1,4 +1,4 @@
-"""What a server needs before it starts.
+"""Helpers that check the arguments of an embedded server and prepare its start.
 
 options, arguments  the validated arguments of a server, and of its methods
 security            generated certificates and initial users

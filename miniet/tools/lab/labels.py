@@ -17,7 +17,7 @@ _STAGES = {
 
 
 def stage_label(name: str) -> str:
-    """Return the label of a stage."""
+    """Return the name that reports show for a stage: `idle` for `left alone`."""
     if shape := re.fullmatch(r"(\d+) x (\d+) x (\d+)", name):
         return _opened(*map(int, shape.groups()))
     name = re.sub(r"^(\d+) more$", r"\1 more puts", name)

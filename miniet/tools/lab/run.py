@@ -81,6 +81,6 @@ class Run:
 
 
 def captures_of(variant: Variant) -> list[Capture]:
-    """Return the captures of a variant's stages and timeline, by time."""
+    """Return all captures, taken after or between the stages, oldest first."""
     found = [*(stage.capture for stage in variant.stages), *variant.timeline]
     return sorted(found, key=lambda capture: capture.time_s)

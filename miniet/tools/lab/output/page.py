@@ -39,7 +39,7 @@ def _folds(run: Run, split: Split) -> Iterator[Fold]:
 
 
 def run_page(run: Run, split: Split) -> Document:
-    """Return a run's report: the question, and the answer in words and tables."""
+    """Return the full report of a lab experiment, with its conclusion and tables."""
     return Document(f"{run.scenario}: {run.question}", tuple(_run(run, split)))
 
 
@@ -68,7 +68,7 @@ def _run(run: Run, split: Split) -> Iterator[Block]:
 
 
 def summary_page(run: Run) -> Document:
-    """Return the question, the answer and the first table, with its sources."""
+    """Return the short report of a lab experiment: its conclusion and first table."""
     answer, sources = run.verdict[0], run.verdict[-1]
     return Document(
         f"{run.scenario}: {run.question}",
