@@ -18,8 +18,8 @@ from pathlib import Path
 from measured_runs import MIB, Judged, MeasuredRun, judge, load_runs
 
 from miniet.memory.components import GoComponent
+from miniet.memory.go_sizes import size_class
 from miniet.memory.predict import calibration
-from miniet.memory.predict.go_sizes import size_class
 
 LIVE_BYTES_MIN = 20 * MIB
 """The smallest live heap that is scored. Below it, etcd's fixed overhead dominates."""

@@ -47,6 +47,20 @@ MAX_TXN_OPS = 128
 
 MAX_WALS = 5
 """Default of --max-wals in all releases."""
+WAL_SEGMENT_BYTES = 64_000_000
+"""A WAL segment is preallocated with this size, and is replaced once it is full."""
+BATCH_S = 0.1
+"""Default of --backend-batch-interval: the time between two commits of the backend."""
+BATCH_OPERATIONS = 10_000
+"""Default of --backend-batch-limit: with this many pending operations, the backend
+commits without waiting for `BATCH_S`."""
+TOKEN_TTL_S = 300
+"""Default of --auth-token-ttl in all releases."""
+REVISION_COMPACTION_S = 300
+"""Time between two automatic compactions with --auto-compaction-mode=revision."""
+WATCH_BATCH_REVISIONS = 1_000
+"""The most revisions in a response to a watcher that catches up (`watchBatchMaxRevs`).
+etcd has no other limit on such a response."""
 
 DEFAULT_RELEASE = "3.6"
 """The release that miniet emulates by default."""

@@ -1,13 +1,11 @@
 """`SimpleTokens`: etcd's default tokens, kept in the memory of each member."""
 
 from dataclasses import dataclass
-from typing import Final, Protocol
+from typing import Protocol
 
 from miniet.auth.errors import AuthenticationFailedError
 from miniet.clock import Clock
-
-SIMPLE_TOKEN_TTL_S: Final = 300
-"""Default of `--auth-token-ttl`."""
+from miniet.releases import TOKEN_TTL_S
 
 
 @dataclass(slots=True)
@@ -72,7 +70,7 @@ class SimpleTokens:
 
     uses_prefix = True
 
-    def __init__(self, clock: Clock, ttl_s: float = SIMPLE_TOKEN_TTL_S) -> None:
+    def __init__(self, clock: Clock, ttl_s: float = TOKEN_TTL_S) -> None:
         self._now_s = clock.monotonic_s
         self._ttl_s = ttl_s
         # Token -> (user, expiry time). Invariant: ordered by expiry, earliest first,

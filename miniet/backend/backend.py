@@ -47,6 +47,7 @@ from miniet.common.steps import Steps, checkpoint, finish
 from miniet.common.units import size
 from miniet.errors import DataError, InvariantError, MinietError
 from miniet.mvcc.kv import KeyValue
+from miniet.releases import BATCH_OPERATIONS, BATCH_S
 
 
 class Backend(DictLike[tuple[int, int], KeyValue]):
@@ -67,8 +68,8 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
         path: str | os.PathLike[str],
         *,
         quota_bytes: int,
-        batch_limit: int = 10_000,
-        batch_interval_s: float = 0.1,
+        batch_limit: int = BATCH_OPERATIONS,
+        batch_interval_s: float = BATCH_S,
         durable: bool = True,
         map_spare_bytes: int = 1 << 30,
         on_commit: Callable[[float], None] | None = None,

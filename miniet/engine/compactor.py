@@ -7,10 +7,10 @@ from collections import deque
 from typing import Final, Protocol
 
 from miniet.clock import Clock
+from miniet.releases import REVISION_COMPACTION_S
 
 _HOUR_S: Final = 3600.0
 _SAMPLES_PER_INTERVAL: Final = 10
-_REVISION_CHECK_INTERVAL_S: Final = 300.0
 
 
 class Compactor(Protocol):
@@ -92,13 +92,13 @@ class RevisionCompactor:
         self._clock = clock
         self._retention = retention
         self._compacted = 0
-        self._next_s = clock.monotonic_s() + _REVISION_CHECK_INTERVAL_S
+        self._next_s = clock.monotonic_s() + REVISION_COMPACTION_S
 
     def step(self, current_revision: int, *, is_leader: bool) -> int | None:
         now_s = self._clock.monotonic_s()
         if now_s < self._next_s:
             return None
-        self._next_s = now_s + _REVISION_CHECK_INTERVAL_S
+        self._next_s = now_s + REVISION_COMPACTION_S
         target = current_revision - self._retention
         if not is_leader or target <= 0 or target == self._compacted:
             return None
@@ -112,4 +112,4 @@ class RevisionCompactor:
 
     def reset(self) -> None:
         self._compacted = 0
-        self._next_s = self._clock.monotonic_s() + _REVISION_CHECK_INTERVAL_S
+        self._next_s = self._clock.monotonic_s() + REVISION_COMPACTION_S

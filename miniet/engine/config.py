@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from miniet.engine.membership import Member
 from miniet.engine.requests import Request
-from miniet.releases import Release
+from miniet.releases import CATCHUP_ENTRIES, MAX_REQUEST_BYTES, Release
 
 OnApplied = Callable[[Request, bool, float], None]
 """Takes the request, whether it succeeded, and the seconds it took."""
@@ -29,8 +29,8 @@ class EngineConfig:
     snapshot_count: int = 100_000
     memory_snapshot_count: int = 0
     """Number of entries after which a snapshot is taken in memory only; 0: never."""
-    catchup_entries: int = 5_000
-    max_request_bytes: int = 1_572_864
+    catchup_entries: int = CATCHUP_ENTRIES
+    max_request_bytes: int = MAX_REQUEST_BYTES
     quota_bytes: int = 0
     election_ticks: int = 10
     election_timeout_s: float = 1.0

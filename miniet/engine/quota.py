@@ -3,8 +3,8 @@
 from typing import Final
 
 from miniet.engine.requests import PutRequest, TxnOp, TxnRequest
+from miniet.releases import QUOTA_BYTES
 
-DEFAULT_QUOTA_BYTES: Final = 2 * 1024**3
 LEASE_GRANT_COST_BYTES: Final = 64
 _PUT_OVERHEAD_BYTES: Final = 256
 
@@ -47,7 +47,7 @@ class Quota:
 
     def __init__(self, quota_bytes: int = 0, overhead_bytes: int = 0) -> None:
         self._overhead_bytes = overhead_bytes
-        self.quota_bytes = quota_bytes or DEFAULT_QUOTA_BYTES
+        self.quota_bytes = quota_bytes or QUOTA_BYTES
 
     def allows(self, size_bytes: int, cost_bytes: int) -> bool:
         """Return whether a write of `cost_bytes` fits into a file of `size_bytes`."""

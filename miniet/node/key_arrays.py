@@ -21,8 +21,8 @@ from functools import cache
 from operator import attrgetter
 from struct import Struct
 
-from miniet.memory.predict.go_sizes import Go, next_capacity, size_class
-from miniet.memory.predict.live_heap import GENERATION_BYTES, REVISION_BYTES
+from miniet.memory.etcd_sizes import GENERATION_BYTES, REVISION_BYTES
+from miniet.memory.go_sizes import Go, next_capacity, size_class
 from miniet.mvcc import TreeIndex, packed
 from miniet.mvcc.key_index import Generation, KeyIndex
 

@@ -10,6 +10,7 @@ from functools import cached_property
 from math import inf
 
 from miniet.memory.counts import Counts
+from miniet.memory.go_sizes import PAGE_BYTES
 from miniet.probe.metrics import MetricSample
 from miniet.releases import Release
 
@@ -38,8 +39,6 @@ they are not read at the same instant."""
 _OWN_ENTRIES = 10
 """Allowance for raft entries that have no request: one for each election and each
 membership change."""
-_PAGE_BYTES = 8192
-"""The most bytes by which Go rounds up an allocation."""
 _V2_OWN_WRITES = 200
 """Up to this many v2 writes are attributed to etcd itself, which writes a few v2 keys
 for each member and restart."""
@@ -245,13 +244,13 @@ class Traffic:
     def log_heap_bytes(self, payload_bytes: int, entry_count: int) -> int:
         """Return the Go heap bytes of a raft log with this payload and entry count."""
         rounding = (ALLOCATION_FACTOR - 1) * payload_bytes
-        rounding = min(rounding, _PAGE_BYTES * entry_count)
+        rounding = min(rounding, PAGE_BYTES * entry_count)
         return round(payload_bytes + rounding) + self._slot_bytes(entry_count)
 
     def payload_of_heap(self, heap_bytes: int, entry_count: int) -> int:
         """Estimate a raft log's payload bytes; the inverse of `log_heap_bytes`."""
         data = max(0, heap_bytes - self._slot_bytes(entry_count))
-        return round(max(data / ALLOCATION_FACTOR, data - _PAGE_BYTES * entry_count))
+        return round(max(data / ALLOCATION_FACTOR, data - PAGE_BYTES * entry_count))
 
     def _slot_bytes(self, entry_count: int) -> int:
         release = self.release

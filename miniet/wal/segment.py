@@ -18,9 +18,6 @@ from miniet.common.system import lock_wal, reserve_space, unlock_wal
 from miniet.common.terminal import get_logger
 from miniet.wal.errors import REPLACE_MEMBER, WalLockedError, WalMissingError
 
-SEGMENT_BYTES: Final = 64_000_000
-"""The size at which a segment is rotated, and to which the next is preallocated."""
-
 FILE_MODE: Final = 0o600
 
 _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")

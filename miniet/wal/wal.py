@@ -21,6 +21,7 @@ from miniet.raft.codec import (
     encode_hard_state,
 )
 from miniet.raft.messages import ConfState, Entry, HardState
+from miniet.releases import WAL_SEGMENT_BYTES
 from miniet.wal.contents import (
     WalContents,
     WalSnapshot,
@@ -37,7 +38,6 @@ from miniet.wal.record import (
     records,
 )
 from miniet.wal.segment import (
-    SEGMENT_BYTES,
     SegmentFile,
     SegmentName,
     list_segments,
@@ -149,7 +149,7 @@ class Wal:
         *,
         sync: bool = True,
         on_fsync: Callable[[float], None] | None = None,
-        segment_bytes: int = SEGMENT_BYTES,
+        segment_bytes: int = WAL_SEGMENT_BYTES,
     ) -> Wal:
         """Create a new log; a crash leaves either a complete log or none.
 
@@ -200,7 +200,7 @@ class Wal:
         *,
         sync: bool = True,
         on_fsync: Callable[[float], None] | None = None,
-        segment_bytes: int = SEGMENT_BYTES,
+        segment_bytes: int = WAL_SEGMENT_BYTES,
     ) -> tuple[Wal, WalContents]:
         """Lock a log, read it from a snapshot on, and prepare it for appending.
 

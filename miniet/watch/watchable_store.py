@@ -39,7 +39,7 @@ from random import Random
 from miniet.clock import Clock
 from miniet.common.steps import Steps, drain, finish
 from miniet.mvcc import Event, Store
-from miniet.releases import Release
+from miniet.releases import WATCH_BATCH_REVISIONS, Release
 from miniet.watch.event_batch import WATCHERS_PER_ITEM, EventBatch
 from miniet.watch.matching import Latecomers, batches_for
 from miniet.watch.passes import PASS_BYTES_MAX, PASS_EVENTS_MAX, Passes
@@ -89,7 +89,7 @@ class WatchableStore(WatchRegistry):
         release: Release,
         *,
         buffer_responses_max: int | None = None,
-        watch_batch_revisions_max: int = 1000,
+        watch_batch_revisions_max: int = WATCH_BATCH_REVISIONS,
         watchers_per_sync_max: int = 16_384,
         fragment_bytes: int = 2_097_152,
         progress_interval_s: float = 600.0,

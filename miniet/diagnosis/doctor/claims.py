@@ -39,6 +39,7 @@ from miniet.memory.predict.history import History
 from miniet.memory.predict.live_heap import live_heap
 from miniet.probe.metrics import STARTED
 from miniet.probe.traffic import ALLOCATION_FACTOR
+from miniet.releases import TOKEN_TTL_S
 
 _TOKEN_BYTES = 170
 """Heap for a simple token, its user name, and their entries in two maps."""
@@ -47,8 +48,6 @@ _CALL_BYTES = 5_000
 _CALL_BYTES_MAX = 32_000
 """Upper bound on the heap of one open gRPC call. It includes the call's last request
 and, before etcd 3.5, the call's copy of the backend's read buffer."""
-TOKEN_TTL_S = 300
-"""The default of --auth-token-ttl."""
 _V2_NODE_BYTES = 300
 """Heap for a node of the v2 store, without its key and value."""
 _BACKLOG_COPIES = 2

@@ -24,12 +24,12 @@ from miniet.diagnosis.doctor.thresholds import (
     NOISE_BYTES,
 )
 from miniet.diagnosis.evidence.model import KeySize, RecordSizes, RequestGroup
+from miniet.memory.etcd_sizes import RECORD_BYTES
 from miniet.memory.parts import Part
-from miniet.memory.predict.calibration import BATCH_OPERATIONS, READ_COPIES
+from miniet.memory.predict.calibration import READ_COPIES
 from miniet.memory.predict.limit import DEFRAGMENTED_COPIES
+from miniet.releases import BATCH_OPERATIONS
 
-_RECORD_BYTES = 50
-"""Overhead that bbolt and the KeyValue message add to each stored key-value pair."""
 _PAGE_FACTOR = 1.3
 """Bytes of database pages in use per byte of records; 1.2 to 1.35 were measured."""
 _PEAK_GOAL_SHARE = 0.75
@@ -157,7 +157,7 @@ class Facts(RaftFacts):
         others = _largest_bytes(records, inf) - largest
         if not (keys and keys.is_exact):  # an estimate of them is no lower bound
             others = 0
-        others = max(others, _RECORD_BYTES * (self.counts.key_count - BATCH_OPERATIONS))
+        others = max(others, RECORD_BYTES * (self.counts.key_count - BATCH_OPERATIONS))
         return likely, max(likely, in_use - others)
 
     @property
@@ -217,11 +217,11 @@ class Facts(RaftFacts):
                 # revisions.
                 most = max(by_count, _SAMPLE_ERROR * (keys.history_bytes or 0))
                 return max(0, min(most, round(in_use - _PAGE_FACTOR * live)))
-            history = keys.history_bytes + _RECORD_BYTES * old
+            history = keys.history_bytes + RECORD_BYTES * old
             return in_use * history // (history + live)
         if counts.put_total < old:
             return by_count
-        record = _PAGE_FACTOR * (self.mean_put_bytes + _RECORD_BYTES)
+        record = _PAGE_FACTOR * (self.mean_put_bytes + RECORD_BYTES)
         is_typical = counts.put_total > _REWRITES_MIN * counts.key_count
         return min(in_use if is_typical else by_count, round(old * record))
 
@@ -236,7 +236,7 @@ class Facts(RaftFacts):
         keys = self.evidence.keys
         if keys is None or not keys.is_complete:
             return 0
-        return keys.live_bytes + _RECORD_BYTES * self.counts.key_count
+        return keys.live_bytes + RECORD_BYTES * self.counts.key_count
 
     @property
     def hottest_keys(self) -> Sequence[KeySize]:

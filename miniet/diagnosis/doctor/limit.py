@@ -55,7 +55,6 @@ from miniet.memory.capture import Capture, Source
 from miniet.memory.go_numbers import go_integer
 from miniet.memory.parts import Part
 from miniet.memory.predict import MemoryLimit, limit_of, under_release
-from miniet.memory.predict.calibration import SEGMENT_BYTES
 from miniet.memory.predict.limit import (
     DEFRAGMENTED_COPIES,
     Observed,
@@ -70,7 +69,7 @@ from miniet.memory.predict.raft_log import (
     Replication,
 )
 from miniet.probe.traffic import ALLOCATION_FACTOR
-from miniet.releases import MAX_WALS
+from miniet.releases import MAX_WALS, WAL_SEGMENT_BYTES
 
 _FREED_BY = {
     "raft-log": Part.RAFT_LOG,
@@ -572,8 +571,8 @@ def pinned_bytes(facts: Facts) -> int:
     # etcd preallocates one more WAL file, and deletes none newer than its snapshot.
     files = (go_integer(facts.setting("max-wals")) or MAX_WALS) + 1
     each = max(facts.mean_entry_bytes, facts.knows_mean_write * facts.mean_write_bytes)
-    unsnapped = facts.snapshot_count * each + _OPEN_WALS * SEGMENT_BYTES
-    wal = max(files * SEGMENT_BYTES, unsnapped)
+    unsnapped = facts.snapshot_count * each + _OPEN_WALS * WAL_SEGMENT_BYTES
+    wal = max(files * WAL_SEGMENT_BYTES, unsnapped)
     wal += round(rate.bytes_per_s * _PURGE_INTERVAL_S) if rate else 0
     # A defragmentation, or a received snapshot, writes a second database file.
     second = (

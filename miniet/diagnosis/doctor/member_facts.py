@@ -15,7 +15,7 @@ from miniet.memory.capture import Source
 from miniet.memory.counts import Counts
 from miniet.memory.go_numbers import go_integer
 from miniet.memory.predict import profile_of
-from miniet.memory.predict.calibration import HEAP_MIN_BYTES, SEGMENT_BYTES
+from miniet.memory.predict.calibration import HEAP_MIN_BYTES
 from miniet.memory.predict.go_model import parse_go_limit, parse_gogc
 from miniet.memory.predict.limit import CACHE_BYTES
 from miniet.memory.predict.raft_log import CATCH_UP
@@ -23,7 +23,7 @@ from miniet.probe.counts import ASSUMED_KEY_BYTES
 from miniet.probe.flags import parse_flag
 from miniet.probe.metrics import STARTED, MetricSample
 from miniet.probe.traffic import Traffic
-from miniet.releases import release_of
+from miniet.releases import WAL_SEGMENT_BYTES, release_of
 
 DEFAULT_HEAP_FACTOR = 2.0
 """With the default GOGC, the heap grows to twice its live size."""
@@ -323,7 +323,9 @@ class MemberFacts(Traffic):
     @property
     def has_unlimited_wal_on_tmpfs(self) -> bool:
         """Whether the WAL is on tmpfs, and etcd never deletes old WAL files."""
-        has_wal = self.tmpfs_bytes - self.counts.backend_size_bytes > SEGMENT_BYTES // 2
+        has_wal = (
+            self.tmpfs_bytes - self.counts.backend_size_bytes > WAL_SEGMENT_BYTES // 2
+        )
         return has_wal and go_integer(self.setting("max-wals")) == 0
 
     @property

@@ -10,10 +10,9 @@ from miniet.diagnosis.doctor.finding import Finding, How, Step
 from miniet.diagnosis.doctor.rates import peak_growth
 from miniet.diagnosis.doctor.thresholds import QUOTA_SHARE, ROOMY_SHARE, WASTE_BYTES_MIN
 from miniet.memory.go_numbers import go_integer
-from miniet.memory.predict.calibration import BATCH_OPERATIONS
 from miniet.memory.predict.planned_member import pair_bytes
 from miniet.probe.flags import parse_flag
-from miniet.releases import QUOTA_BYTES
+from miniet.releases import BATCH_OPERATIONS, QUOTA_BYTES, REVISION_COMPACTION_S
 from miniet.server.settings.durations import NS_PER_S
 
 HOUR_S = 3600
@@ -21,7 +20,6 @@ APISERVER_INTERVAL_S = 300
 SHORTEST_S = APISERVER_INTERVAL_S
 """The shortest retention to advise. A scrape does not show whether Kubernetes uses the
 member, and with less history its paged lists can fail."""
-_REVISIONS_S = 300  # the time between two compactions in revision mode
 QUOTA_BYTES_MAX = 8 << 30
 """The largest quota that etcd's documentation recommends."""
 _RETENTIONS_S = (HOUR_S, 1800, 900, 600, SHORTEST_S)
@@ -137,7 +135,11 @@ def fitting_retention(
         return Retention(shortest if has_filled else longest, is_measured=False)
     # The steps raise the quota if the live keys take more than `ROOMY_SHARE` of it.
     room = QUOTA_SHARE * quota_bytes - min(live_bytes, ROOMY_SHARE * quota_bytes)
-    if rate * (_REVISIONS_S if revision_count(case) else kept_s(case, longest)) <= room:
+    if (
+        rate
+        * (REVISION_COMPACTION_S if revision_count(case) else kept_s(case, longest))
+        <= room
+    ):
         return Retention(longest)
     forecast = (
         f"The quota of {size(quota_bytes)} has room for "

@@ -29,6 +29,7 @@ from miniet.diagnosis.doctor.retention import (
 )
 from miniet.memory.counts import Counts
 from miniet.memory.go_numbers import go_integer
+from miniet.memory.go_sizes import size_class
 from miniet.memory.parts import Entry, Method, Part
 from miniet.memory.predict import (
     GoModel,
@@ -38,7 +39,6 @@ from miniet.memory.predict import (
     profile_of,
 )
 from miniet.memory.predict import calibration as fitted
-from miniet.memory.predict.go_sizes import size_class
 from miniet.memory.predict.limit import LEARNT_ENTRIES, Observed, Situation
 from miniet.memory.predict.planned_member import pair_bytes, request_bytes
 from miniet.memory.predict.raft_log import (

@@ -11,9 +11,8 @@ from miniet.diagnosis.doctor.findings.container import killed_bytes
 from miniet.diagnosis.doctor.findings.raft import entry_bytes
 from miniet.diagnosis.doctor.period import Period
 from miniet.diagnosis.doctor.thresholds import RECENT_S
-from miniet.memory.predict.calibration import SEGMENT_BYTES
 from miniet.memory.predict.limit import LEARNT_ENTRIES
-from miniet.releases import MAX_WALS
+from miniet.releases import MAX_WALS, WAL_SEGMENT_BYTES
 
 _ON_HOST = "run `miniet doctor` as root on the member's host, and pass its endpoint"
 _ADD_DIRECTORY = "give the server a data directory that the doctor can read"
@@ -107,7 +106,7 @@ def unknown_flags(case: Case) -> str:
     if not facts.knows_catch_up:
         each = max(each, facts.mean_entry_bytes)
     full = each * max(facts.full_log_count, facts.snapshot_count, facts.write_count_max)
-    is_large = full > facts.least_limit_bytes + SEGMENT_BYTES
+    is_large = full > facts.least_limit_bytes + WAL_SEGMENT_BYTES
     if not is_large or case.is_miniet:
         return ""
     return "the raft log flags; also pass `miniet doctor` etcd's startup log"

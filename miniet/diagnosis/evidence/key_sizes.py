@@ -7,10 +7,10 @@ from collections.abc import Mapping, Sequence
 from functools import lru_cache
 
 from miniet.diagnosis.evidence.model import KeyFacts, KeySize, RecordSizes, Share
-from miniet.memory.predict.calibration import BATCH_OPERATIONS
 from miniet.memory.predict.planned_member import pair_bytes
 from miniet.memory.prefix_table import table_of
 from miniet.memory.prefixes import DEPTH_MAX, PrefixTally
+from miniet.releases import BATCH_OPERATIONS
 
 TOP_COUNT = 10
 NOT_SCANNED = "Keys were not scanned"

@@ -2,13 +2,13 @@
 
 from collections.abc import Iterator
 from itertools import chain, islice
-from typing import Final
 
 from miniet.common.keys import key_text, prefix_range
 from miniet.common.steps import Steps, drain, step_items
 from miniet.memory.inspection import model
 from miniet.memory.inspection.holders import Amount
 from miniet.memory.inspection.selection import Selection
+from miniet.releases import WATCH_BATCH_REVISIONS
 from miniet.watch import WatchableStore
 from miniet.watch.event_batch import EventBatch, WatchEvent
 from miniet.watch.outbox import Outbox
@@ -20,9 +20,6 @@ _STATES = {
     WatcherState.SYNCED: model.WatcherState.SYNCED,
 }
 """The watcher states to list, in the order in which they are listed."""
-_RESPONSE_REVISIONS: Final = 1_000
-"""etcd's `watchBatchMaxRevs`: the maximum revisions in a response to a watcher that is
-catching up. etcd has no other limit on such a response."""
 
 
 class WatcherScan:
@@ -178,7 +175,7 @@ def _add_unread(backlog: Amount, read: list[EventBatch], next_revision: int) -> 
     unread = max(0, read[-1].history_end + 1 - next_revision)
     share = min(
         unread / (next_revision - read[0].events[0].mod_revision),
-        _RESPONSE_REVISIONS * len(read) / revisions - 1,
+        WATCH_BATCH_REVISIONS * len(read) / revisions - 1,
     )
     backlog.count += round(share * sum(map(len, read)))
     backlog.size_bytes += round(share * sum(batch.byte_count for batch in read))

@@ -8,7 +8,6 @@ Counts mean the same in Python and in Go. Python object sizes are never an input
 Every result is a `Band` with a low, a likely and a high value. If the individual
 requests are known, `simulation` replays them one by one instead.
 
-    go_sizes      sizes of Go's allocations, slices, maps and channels
     profiles      etcd releases, each with the Go version that builds it
     calibration   fitted constants, with their data and residuals
     history       buffer capacity and stale data retained from earlier load

@@ -14,6 +14,7 @@ separately.
 """
 
 from miniet.common.units import KIB, MIB
+from miniet.releases import BATCH_OPERATIONS, BATCH_S
 
 # Live heap ------------------------------------------------------------------------
 
@@ -128,19 +129,12 @@ CONNECT_BYTES = 20_000
 NEW_WATCHER_BYTES = 250
 """Fit: temporary bytes per new watcher. They are live while watchers are being created,
 and are freed soon after."""
-SEGMENT_BYTES = 64 * MIB
-"""Source: size of a WAL segment."""
 READ_COPIES = 2.0
 """Source: copies of a value that a range request makes. It decodes the value, then
 encodes it into the response."""
 
 # Pages of the backend's file that are mapped in ------------------------------------
 
-BATCH_S = 0.1
-"""Source: time between two commits of the backend."""
-BATCH_OPERATIONS = 10_000
-"""Source: number of pending operations at which the backend commits without waiting for
-`BATCH_S`."""
 REQUEST_S = 0.000_06
 """Fit: seconds per request while many are in flight, excluding the request's puts."""
 PUT_S = 0.000_01

@@ -17,11 +17,10 @@ After the compaction, the counts show one revision, but etcd still holds eight s
 """
 
 from miniet.memory.counts import Counts
+from miniet.memory.etcd_sizes import REVISION_BYTES
+from miniet.memory.go_sizes import grown_capacity, next_capacity
 from miniet.memory.predict import calibration as fitted
-from miniet.memory.predict.go_sizes import grown_capacity, next_capacity
 from miniet.memory.predict.profiles import Profile
-
-_REVISION_BYTES = 16
 
 
 class KeyArray:
@@ -44,7 +43,7 @@ class KeyArray:
         go = self._profile.go
         while self.capacity < length:
             needed = max(self.length, self.capacity) + 1
-            self.capacity = next_capacity(self.capacity, needed, _REVISION_BYTES, go)
+            self.capacity = next_capacity(self.capacity, needed, REVISION_BYTES, go)
             self.slots = self.capacity
         self.length = length
 

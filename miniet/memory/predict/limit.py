@@ -31,6 +31,7 @@ from miniet.memory.predict.raft_log import (
     WriteRate,
     advise_flags,
 )
+from miniet.releases import BATCH_OPERATIONS, WAL_SEGMENT_BYTES
 
 MARGIN = 1.2
 """Ratio of GOMEMLIMIT to peak live memory. It leaves room for garbage."""
@@ -332,7 +333,7 @@ class _Member:
             restart = max(restart, self._live(0) + self.observed.replay_bytes)
         sizes = {
             Situation.LOAD: self.load,
-            Situation.RESTART: restart + fitted.SEGMENT_BYTES // 2,
+            Situation.RESTART: restart + WAL_SEGMENT_BYTES // 2,
             Situation.DEFRAGMENTATION: self.defragmentation(
                 self.counts.index_revision_count,
                 self.observed.batch_bytes if self.observed else 0,
@@ -353,7 +354,7 @@ class _Member:
     def defragmentation(self, pairs: int, least_bytes: int = 0) -> int:
         """Return the live bytes while defragmentation copies `pairs` records."""
         all_pairs = max(1, self.counts.index_revision_count)
-        batch = min(pairs, fitted.BATCH_OPERATIONS)
+        batch = min(pairs, BATCH_OPERATIONS)
         copied = self.counts.backend_in_use_bytes * min(1.0, batch / all_pairs)
         return round(self.load + DEFRAGMENTED_COPIES * max(copied, least_bytes))
 

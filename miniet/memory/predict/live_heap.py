@@ -10,8 +10,13 @@ from functools import cache
 
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
-from miniet.memory.predict import calibration as fitted
-from miniet.memory.predict.go_sizes import (
+from miniet.memory.etcd_sizes import (
+    GENERATION_BYTES,
+    KEY_INDEX_BYTES,
+    PAIR_BYTES,
+    REVISION_BYTES,
+)
+from miniet.memory.go_sizes import (
     PAGE_BYTES,
     Go,
     channel_bytes,
@@ -20,6 +25,7 @@ from miniet.memory.predict.go_sizes import (
     mean_capacity,
     size_class,
 )
+from miniet.memory.predict import calibration as fitted
 from miniet.memory.predict.history import History
 from miniet.memory.predict.prediction import Band
 from miniet.memory.predict.profiles import Profile
@@ -30,13 +36,8 @@ BUFFER_SLOTS_MIN = 512
 BUCKET_COUNT = 2
 """Number of buffered backend buckets: `key` and `meta`. Each has a read buffer and a
 write buffer."""
-REVISION_BYTES = 16
-GENERATION_BYTES = 48
-KEY_INDEX_BYTES = 64
 BACKEND_KEY_BYTES = 18
 """Capacity of the byte slice that holds an encoded revision."""
-PAIR_EXTRA_BYTES = 12
-"""Bytes of tags, lengths and revisions in an encoded key-value pair."""
 LEASE_BYTES = 112 + 48 + 96
 """Size of a `Lease`, its map of items and its channel."""
 
@@ -153,7 +154,7 @@ def backend(counts: Counts, profile: Profile, history: History) -> Band:
     )
     stale = 0.0
     if history.stale_count:
-        pair = history.stale_bytes / history.stale_count + PAIR_EXTRA_BYTES
+        pair = history.stale_bytes / history.stale_count + PAIR_BYTES
         stale = history.stale_count * (
             size_class(pair, go) + size_class(BACKEND_KEY_BYTES, go)
         )

@@ -10,6 +10,7 @@ from miniet.memory.counts import Counts
 from miniet.memory.predict import calibration as fitted
 from miniet.memory.predict.live_heap import is_catching_up
 from miniet.memory.predict.prediction import Band
+from miniet.releases import BATCH_OPERATIONS
 
 NOTHING = Band(0, 0, 0)
 FRESH_BYTES = 5 * 4096
@@ -67,7 +68,7 @@ class MappedPages:
             pages = Band(opened, opened, opened)
             self._is_dense = is_defragmented or self._is_dense
             self._file = self._whole_file(opened)
-            is_one_commit = counts.index_revision_count <= fitted.BATCH_OPERATIONS
+            is_one_commit = counts.index_revision_count <= BATCH_OPERATIONS
             if is_defragmented and is_one_commit:
                 length = defragmented_length(opened, self._step_bytes)
                 self._file = replace(self._file, likely=min(length, self._file.high))

@@ -11,6 +11,7 @@ from dataclasses import replace
 from math import ceil
 
 from miniet.memory.counts import Counts
+from miniet.memory.etcd_sizes import RECORD_BYTES
 from miniet.memory.predict.calibration import puts_per_batch
 from miniet.memory.predict.profiles import Profile
 from miniet.releases import CATCHUP_ENTRIES, LogPosition
@@ -18,10 +19,6 @@ from miniet.releases import CATCHUP_ENTRIES, LogPosition
 PAGE_BYTES = 4096
 FILL_SHARE = 0.9
 """Fraction of a page that bbolt fills with revisions before it splits the page."""
-ELEMENT_BYTES = 16 + 17
-"""Overhead of an element in a leaf: its header, and a revision as its key."""
-PAIR_BYTES = 14
-"""Overhead of an encoded key-value pair: tags, lengths and revisions."""
 REQUEST_BYTES = 20
 """Overhead of an encoded request: header, tags and lengths."""
 OPERATION_BYTES = 8
@@ -396,7 +393,7 @@ def pair_bytes(payload_bytes: float) -> float:
     bbolt splits a leaf at 90 % of a page, but keeps at least two key-value pairs in
     each leaf. So two large values share a run of whole pages.
     """
-    element = ELEMENT_BYTES + PAIR_BYTES + payload_bytes
+    element = RECORD_BYTES + payload_bytes
     fitting = int((FILL_SHARE * PAGE_BYTES - 16) // element)
     pairs = max(2, fitting)
     return ceil((16 + pairs * element) / PAGE_BYTES) * PAGE_BYTES / pairs

@@ -13,7 +13,7 @@ from miniet.memory.predict import calibration as fitted
 from miniet.memory.predict.live_heap import around, is_catching_up
 from miniet.memory.predict.prediction import Band
 from miniet.memory.predict.profiles import Profile
-from miniet.releases import LogPosition, Truncation
+from miniet.releases import BATCH_OPERATIONS, WAL_SEGMENT_BYTES, LogPosition, Truncation
 
 NOTHING = Band(0, 0, 0)
 
@@ -108,7 +108,7 @@ def defragmentation_copies(counts: Counts) -> Band:
     Defragmentation copies 10,000 key-value pairs per batch. The pages of a batch stay
     in memory until the batch is committed.
     """
-    share = min(1.0, fitted.BATCH_OPERATIONS / max(1, counts.index_revision_count))
+    share = min(1.0, BATCH_OPERATIONS / max(1, counts.index_revision_count))
     batch = round(counts.backend_opened_bytes * share)
     return Band(batch, 2 * batch, 3 * batch)
 
@@ -209,7 +209,7 @@ def _transaction(counts: Counts, before: Counts, profile: Profile) -> Band:
     than the batch limit must have been a single transaction.
     """
     count = counts.backend_last_commit_count
-    if count <= fitted.BATCH_OPERATIONS or count == before.backend_last_commit_count:
+    if count <= BATCH_OPERATIONS or count == before.backend_last_commit_count:
         return NOTHING
     release = profile.release
     change = 2 * release.key_value_bytes + release.event_bytes
@@ -230,4 +230,4 @@ def _replay(counts: Counts) -> Band:
     """
     if not counts.raft_snapshot_index:
         return NOTHING
-    return Band(0, fitted.SEGMENT_BYTES // 2, fitted.SEGMENT_BYTES)
+    return Band(0, WAL_SEGMENT_BYTES // 2, WAL_SEGMENT_BYTES)

@@ -7,7 +7,7 @@ differences between Go versions.
 from dataclasses import dataclass, replace
 from functools import lru_cache
 
-from miniet.memory.predict.go_sizes import Go, go_of
+from miniet.memory.go_sizes import Go, go_of
 from miniet.releases import NEWEST_RELEASE, Release, release_of
 
 MEASURED = ("3.4.23", "3.5.1", "3.5.33", "3.6.14", "3.7.1")

@@ -15,14 +15,20 @@ from dataclasses import dataclass
 from math import ceil
 
 from miniet.common.units import KIB, MIB
+from miniet.memory.go_sizes import size_class
 from miniet.memory.predict import calibration as fitted
 from miniet.memory.predict.bolt_file import BoltFile
 from miniet.memory.predict.collector import Collector
-from miniet.memory.predict.go_sizes import size_class
 from miniet.memory.predict.live_heap import empty_heap
 from miniet.memory.predict.planned_member import REQUEST_BYTES
 from miniet.memory.predict.profiles import Profile
-from miniet.releases import LogPosition, Truncation
+from miniet.releases import (
+    BATCH_OPERATIONS,
+    BATCH_S,
+    WAL_SEGMENT_BYTES,
+    LogPosition,
+    Truncation,
+)
 
 CLIENT_COPIES = 2
 """The measured number of copies that etcd makes of a value to serve the client's put.
@@ -132,7 +138,7 @@ class Simulation:
         self._batch_s += write_seconds(size, self._peer_count)
         if index >= self._rule.next_snapshot(self.position):
             self._snapshot(index)
-        elif self._batch_s >= fitted.BATCH_S:
+        elif self._batch_s >= BATCH_S:
             self._commit()
         self.position = self._rule.advance(self.position, index)
         self._in_flight = 0
@@ -143,7 +149,7 @@ class Simulation:
         The next write is assumed to arrive halfway between two periodic commits.
         """
         self._commit()
-        self._batch_s = fitted.BATCH_S / 2
+        self._batch_s = BATCH_S / 2
 
     def read(self, size: float, stored: float, count: int = 1) -> None:
         """Simulate a range request, or a watcher that catches up.
@@ -181,7 +187,7 @@ class Simulation:
         """
         self._commit()
         self._empty_buffers()
-        batch = stored * min(1, fitted.BATCH_OPERATIONS / max(1, record_count))
+        batch = stored * min(1, BATCH_OPERATIONS / max(1, record_count))
         written, mapped = 0.0, max(self.file.leaf, 32 * KIB)
         while written < stored:
             self._allocate(batch, held=batch)
@@ -278,7 +284,7 @@ class Simulation:
         self._forced_count = 0
         self._batch: list[float] = []
         self._slots: dict[int, float] = {}
-        for _ in range(ceil(min(self._wal_bytes, fitted.SEGMENT_BYTES) / MIB)):
+        for _ in range(ceil(min(self._wal_bytes, WAL_SEGMENT_BYTES) / MIB)):
             self._allocate(WAL_COPIES * MIB)
         empty = empty_heap(self._profile, self._peer_count)
         for _ in range(PIECES):

@@ -12,11 +12,11 @@ from dataclasses import replace
 
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
+from miniet.memory.etcd_sizes import REVISION_BYTES
+from miniet.memory.go_sizes import map_bytes, size_class
 from miniet.memory.predict import calibration as fitted
 from miniet.memory.predict.go_model import GoModel
-from miniet.memory.predict.go_sizes import map_bytes, size_class
 from miniet.memory.predict.limit import MemoryLimit, Observed, memory_limit
-from miniet.memory.predict.live_heap import REVISION_BYTES
 from miniet.memory.predict.planned_member import (
     BOOT_ENTRY_BYTES,
     pair_bytes,

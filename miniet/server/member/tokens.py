@@ -13,8 +13,8 @@ from typing import Any, Final
 
 from miniet.auth import Identity, NoTokens, SimpleTokens, Tokens
 from miniet.auth.errors import VerifyOnlyKeyError
-from miniet.auth.tokens import SIMPLE_TOKEN_TTL_S
 from miniet.clock import Clock
+from miniet.releases import TOKEN_TTL_S
 from miniet.server.errors import ConfigError
 from miniet.server.settings.config import Config
 from miniet.server.settings.durations import NS_PER_S, parse_duration_ns
@@ -40,7 +40,7 @@ def tokens_of(config: Config, clock: Clock) -> Tokens:
             raise ConfigError(f"{_INVALID}: {part!r} in --auth-token")
         options[name] = value
     if kind == "simple":
-        return SimpleTokens(clock, config.auth_token_ttl_s or SIMPLE_TOKEN_TTL_S)
+        return SimpleTokens(clock, config.auth_token_ttl_s or TOKEN_TTL_S)
     if kind == "jwt":
         return JwtTokens(options, clock)
     if kind:

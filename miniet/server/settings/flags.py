@@ -6,6 +6,7 @@ The command line, the environment, the help and `Config` all use this table.
 from dataclasses import dataclass
 from functools import partial
 
+from miniet import releases
 from miniet.releases import DEFAULT_RELEASE
 from miniet.server.settings.flag import (
     BOOL,
@@ -57,7 +58,7 @@ class Settings:
     snapshot_catchup_entries: int = _member(
         "experimental-snapshot-catchup-entries snapshot-catchup-entries",
         UINT,
-        "5000",
+        str(releases.CATCHUP_ENTRIES),
         "Raft entries kept in memory after a snapshot, for slow followers.",
     )
     heartbeat_interval_ms: int = _member(
@@ -103,12 +104,15 @@ class Settings:
         "Maximum number of raft snapshot files to keep; 0 = unlimited.",
     )
     max_wals: int = _member(
-        "max-wals", UINT, "5", "Maximum number of WAL files to keep; 0 = unlimited."
+        "max-wals",
+        UINT,
+        str(releases.MAX_WALS),
+        "Maximum number of WAL files to keep; 0 = unlimited.",
     )
     quota_backend_bytes: int = _member(
         "quota-backend-bytes",
         INT,
-        "2147483648",
+        str(releases.QUOTA_BYTES),
         "Database size that raises the NOSPACE alarm; 0 = default, negative = no "
         "quota.",
     )
@@ -121,19 +125,19 @@ class Settings:
     backend_batch_limit: int = _member(
         "backend-batch-limit",
         INT,
-        "10000",
+        str(releases.BATCH_OPERATIONS),
         "Maximum number of operations between database commits; 0 = default.",
     )
     max_txn_ops: int = _member(
         "max-txn-ops",
         UINT,
-        "128",
+        str(releases.MAX_TXN_OPS),
         "Maximum number of comparisons, or operations per branch, in a transaction.",
     )
     max_request_bytes: int = _member(
         "max-request-bytes",
         UINT,
-        "1572864",
+        str(releases.MAX_REQUEST_BYTES),
         "Maximum size of a client request, in bytes.",
     )
     max_concurrent_streams: int = _member(
@@ -371,7 +375,10 @@ class Settings:
         "Auth token type: `simple`, or `jwt,sign-method=RS256,priv-key=FILE,...`.",
     )
     auth_token_ttl_s: int = _security(
-        "auth-token-ttl", UINT, "300", "Seconds until an unused simple token expires."
+        "auth-token-ttl",
+        UINT,
+        str(releases.TOKEN_TTL_S),
+        "Seconds until an unused simple token expires.",
     )
     bcrypt_cost: int = _security(
         "bcrypt-cost",

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from miniet.errors import MinietError
-from miniet.memory.predict.go_sizes import Go, size_class
+from miniet.memory.go_sizes import Go, size_class
 from miniet.memory.structures import go_heap_sizes
 from miniet.probe.heap_owners import KEY_BYTES_MAX, Owner, owner_of
 from miniet.probe.heap_profile import parse_text, sampling_rate

@@ -11,7 +11,7 @@ from typing import Any
 
 from miniet.embedded.processes.process import pause
 from miniet.errors import MinietError
-from miniet.memory.predict.go_sizes import Go
+from miniet.memory.go_sizes import Go
 from miniet.memory.process import ProcessMemory, read_process, reset_peak
 from miniet.memory.structures import ON_HEAP, NodeSizes, Sizes
 from miniet.node.toy_node import ToyNode

@@ -22,6 +22,7 @@ from miniet.memory.structures import ON_HEAP
 from miniet.node import limits
 from miniet.node.settings import emulated, truncation
 from miniet.node.toy_node import ToyNode
+from miniet.releases import QUOTA_BYTES
 from miniet.server.errors import StartError
 from miniet.tools.comparison import arguments
 from miniet.tools.comparison.etcd_calls import EtcdCalls
@@ -40,7 +41,6 @@ from miniet.tools.comparison.result import (
 
 _QUOTA_BYTES = 8 << 30
 """The node has no quota, so etcd gets the largest recommended one."""
-_DEFAULT_QUOTA_BYTES = 2 << 30  # etcd's own, for a flag of 0
 _START_INDEX = 4
 """The raft index of a new etcd. Its entries add the member, elect it, publish its URLs
 and set the cluster version; the node has only the election."""
@@ -273,7 +273,7 @@ def _start_etcds(binary: str, flags: list[str], stack: ExitStack) -> MirroredCal
     except StartError as error:
         second = error
     quotas = (each.partition("=")[2] for each in flags if each.startswith(quota_flag))
-    quota_bytes = go_integer([*quotas][-1]) or _DEFAULT_QUOTA_BYTES
+    quota_bytes = go_integer([*quotas][-1]) or QUOTA_BYTES
     calls = stack.enter_context(MirroredCalls(first, second, quota_bytes))
     stack.callback(calls.mirror.close)
     return calls

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 from miniet.common.units import KIB, MIB, counted, rough_size, size
 from miniet.memory.components import Component
+from miniet.memory.etcd_sizes import RECORD_BYTES
 from miniet.trace.data.etcd_growth import OPEN_STREAMS, Burst, buffer_bytes, peak_growth
 from miniet.trace.data.key_table import NEW_KEYS, KeyRow
 from miniet.trace.data.marks import COMPACTION, DEFRAGMENTATION, NOSPACE, TRUNCATION
@@ -17,8 +18,6 @@ from miniet.trace.keys.key_rows import KEYS_MIN, NOTICED_BYTES
 from miniet.trace.output.causes import Causes, main_writers, mostly_from, with_and
 
 _SMALL_BYTES = 10 * MIB
-_RECORD_BYTES = 50
-"""Approximate backend overhead per revision, excluding its key and value."""
 _STORE_SHARE, _STORE_BYTES_MIN = 0.25, 64 * KIB
 """The summary mentions a part of the backend if it has at least this fraction of the
 backend's growth, and at least this size."""
@@ -117,7 +116,7 @@ def _store(result: Result) -> Iterator[tuple[int, str]]:
     new_bytes = min(live_bytes, sum(row.new_bytes for row in rows))
     key_growth = result.usage.key_count.final
     if rows and (new_bytes >= least_bytes or key_growth >= KEYS_MIN):
-        size_bytes = new_bytes + _RECORD_BYTES * max(key_growth, 0)
+        size_bytes = new_bytes + RECORD_BYTES * max(key_growth, 0)
         # If the new keys are small in total and have stopped increasing, rank their
         # paragraph last, so that it does not open the summary.
         is_notable = size_bytes >= _STORE_BYTES_MIN or any(r.late_count for r in rows)
@@ -128,7 +127,7 @@ def _store(result: Result) -> Iterator[tuple[int, str]]:
 
     (before, revisions), kept = result.old_revisions(), result.kept_tombstone_count
     history_bytes = sum(n for _, n in stored.history)
-    history_bytes += _RECORD_BYTES * max(revisions - before - kept, 0)
+    history_bytes += RECORD_BYTES * max(revisions - before - kept, 0)
     compactions = result.event_count(COMPACTION)
     # After a NOSPACE alarm, mention the history even if the trace added little. Old
     # revisions from before the trace have an unknown size, and may be what fills the
@@ -139,7 +138,7 @@ def _store(result: Result) -> Iterator[tuple[int, str]]:
 
     freed_key_count = result.highest["keys"] - end.index_key_count
     if compactions and kept >= max(freed_key_count, _TOMBSTONES_MIN):
-        yield _RECORD_BYTES * kept, _kept_tombstones(kept)
+        yield RECORD_BYTES * kept, _kept_tombstones(kept)
 
     free_bytes = end.backend_size_bytes - end.backend_in_use_bytes
     has_grown = result.rises[FILE] >= NOTICED_BYTES or result.event_count(NOSPACE)
@@ -156,7 +155,7 @@ def _notable(rows: list[KeyRow]) -> list[KeyRow]:
     """
 
     def size_of(row: KeyRow, count: int) -> float:
-        return count * (row.new_bytes / row.new_count + _RECORD_BYTES)
+        return count * (row.new_bytes / row.new_count + RECORD_BYTES)
 
     def net_bytes(row: KeyRow) -> float:
         return size_of(row, row.new_count - row.deleted_count)

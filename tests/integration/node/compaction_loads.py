@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 from itertools import accumulate, cycle, takewhile
 
 import miniet
+from miniet.memory.go_sizes import next_capacity, size_class
 from miniet.memory.predict import profile_of
-from miniet.memory.predict.go_sizes import next_capacity, size_class
 
 
 @dataclass

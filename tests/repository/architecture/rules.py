@@ -43,7 +43,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     | {"server.rpc.rpc_errors", "server.settings.config"},
     "memory": set(),
     "memory.predict": {"memory.capture", "memory.components", "memory.counts"}
-    | {"memory.go_numbers"},
+    | {"memory.etcd_sizes", "memory.go_numbers", "memory.go_sizes"},
     "memory.datadir": {"backend", "engine", "memory", "mvcc", "raft", "wal"},
     "memory.inspection": COMPONENTS | MODEL | {"memory.datadir"},
     "trace": COMPONENTS | MODEL | {"report", "server"},

@@ -1,13 +1,9 @@
 import pytest
 
-from miniet.engine.quota import (
-    DEFAULT_QUOTA_BYTES,
-    Quota,
-    put_cost_bytes,
-    txn_cost_bytes,
-)
+from miniet.engine.quota import Quota, put_cost_bytes, txn_cost_bytes
 from miniet.engine.requests import DeleteRangeRequest, PutRequest, TxnOp, TxnRequest
 from miniet.mvcc import RangeQuery
+from miniet.releases import QUOTA_BYTES
 
 PUT = PutRequest(b"key", b"value")
 
@@ -37,8 +33,8 @@ def test_txn_cost_counts_only_top_level_puts() -> None:
         (1000, 700, 299, True),
         (1000, 700, 300, False),
         (1000, 1000, 0, False),
-        (0, DEFAULT_QUOTA_BYTES - 2, 1, True),
-        (0, DEFAULT_QUOTA_BYTES - 1, 1, False),
+        (0, QUOTA_BYTES - 2, 1, True),
+        (0, QUOTA_BYTES - 1, 1, False),
         (-1, 2**60, 2**60, True),
     ],
 )

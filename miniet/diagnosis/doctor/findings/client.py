@@ -3,7 +3,6 @@
 from miniet.common.commands import command
 from miniet.common.units import counted, number, rough_size
 from miniet.diagnosis.doctor.case import Case, NotKnownError
-from miniet.diagnosis.doctor.claims import TOKEN_TTL_S
 from miniet.diagnosis.doctor.finding import (
     Confidence,
     Finding,
@@ -19,6 +18,7 @@ from miniet.memory.go_numbers import go_integer
 from miniet.memory.open_calls import call_remedy
 from miniet.memory.parts import Part
 from miniet.probe.traffic import LEASES_REVOKED
+from miniet.releases import TOKEN_TTL_S
 
 _ALIKE_SHARE = 0.8
 """Each watch is assumed to have its own connection if the smallest of the connection,

@@ -23,8 +23,8 @@ from miniet.diagnosis.doctor.thresholds import (
 )
 from miniet.diagnosis.doctor.usage import is_large
 from miniet.memory.parts import Part
-from miniet.memory.predict.calibration import SEGMENT_BYTES
 from miniet.memory.predict.limit import CACHE_BYTES, rounded_limit
+from miniet.releases import WAL_SEGMENT_BYTES
 
 RAISE_LIMIT = by_hand("Raise the memory limit until the cause is fixed.")
 
@@ -98,7 +98,7 @@ def startup_limit_bytes(case: Case) -> int:
     heap = facts.heap_factor * highest_bytes(case) + facts.batch_bytes_max
     needed = heap + facts.release.program_bytes + CACHE_BYTES
     if case.evidence.configuration.has_memory_volume and (files := case.capture.files):
-        needed += files.disk_bytes + (files.wal_bytes or 0) + 2 * SEGMENT_BYTES
+        needed += files.disk_bytes + (files.wal_bytes or 0) + 2 * WAL_SEGMENT_BYTES
     return rounded_limit(max(needed, killed_bytes(case) / LIMIT_SHARE))
 
 

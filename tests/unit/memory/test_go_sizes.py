@@ -2,7 +2,7 @@
 
 import pytest
 
-from miniet.memory.predict.go_sizes import (
+from miniet.memory.go_sizes import (
     GO_1_12,
     GO_1_16,
     GO_1_19,
