@@ -394,16 +394,8 @@ class Controls(ABC):
             print(etcd.memory())
 
         One more key, "rest of the server", has the connections, requests and buffers.
-        Heap sizes include other servers and nodes in this process. The call first waits
-        for pending writes and commits the backend, unless a `hold` prevents that.
-
-        The estimate for etcd's keyIndex assumes that all keys have the same history, so
-        it can be less than half of etcd's size. After more than one compaction it can
-        be far lower still, and the printed result says so. The toy node's estimate
-        follows every key.
-
-        A restart without `data_dir` keeps only the raft entries since the last snapshot
-        in memory. etcd can reload many more; see `Server.restart`.
+        The call first waits for pending writes and commits the backend, unless a `hold`
+        prevents that.
 
         Raises:
             RuntimeError: tracemalloc is off in the server's process, or miniet is

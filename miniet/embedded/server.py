@@ -239,8 +239,8 @@ class Server(Controls):
         invalid. Faults, holds and tracing end; recordings continue.
 
         Without a `data_dir`, there is no WAL to replay. The raft log then keeps only
-        the entries since its last snapshot in memory, which can be far fewer than etcd
-        reads back. Pass a `data_dir` if you measure memory after a restart.
+        the entries since its last snapshot in memory. The estimates for etcd still
+        count the older entries that etcd reads back.
 
         During the restart, other threads' controls raise `NotRunningError`. Like
         `reset`, this waits for grpcio's reconnect backoff to end, but only for

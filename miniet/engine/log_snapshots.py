@@ -16,6 +16,8 @@ The limit counts the entries' data, and the log exceeds it in three cases:
 - The first startup with a new or lower limit loads a log that predates the limit.
 """
 
+from collections.abc import Callable
+
 from miniet.clock import Clock
 from miniet.engine.config import EngineConfig
 from miniet.engine.membership import Membership
@@ -38,6 +40,7 @@ class LogSnapshots:
 
     disk_index: index of the last on-disk snapshot, which may not be saved yet; 0 if
         there is none.
+    on_applied: called with entries that are about to be applied, and `disk_index`.
     truncations_total: the number of log truncations since startup.
     truncated_entries_total, truncated_bytes_total: what those truncations dropped.
     """
@@ -66,11 +69,14 @@ class LogSnapshots:
         self._storage = storage
         self._membership = membership
         self.disk_index = storage.first_index() - 1
+        self.on_applied: Callable[[list[Entry], int], None] | None = None
         self.truncations_total = 0
         self.truncated_entries_total = self.truncated_bytes_total = 0
 
     def count_applied(self, entries: list[Entry]) -> None:
         """Count entries that are about to be applied."""
+        if self.on_applied is not None:
+            self.on_applied(entries, self.disk_index)
         if self._config.log_bytes_max:
             self._applied_bytes += payload_bytes(entries)
 

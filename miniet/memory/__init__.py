@@ -15,10 +15,11 @@ Terms: *payload* is client data that is still stored; *mapped* is the resident p
 the backend; *baseline* is RSS before the first request; *unexplained* is RSS that
 nothing else in a report accounts for.
 
-These modules import no component; they use only its name and its statistics. Three
+These modules import no component; they use only its name and its statistics. Four
 subpackages build on them:
 
-    predict     estimates a real etcd's memory from counts or from a workload
-    datadir     reads a data directory or a snapshot file, without a server
-    inspection  lists the contents of the five structures
+    bookkeeping  follows a member's writes, for the counts that depend on their order
+    predict      estimates a real etcd's memory from counts or from a workload
+    datadir      reads a data directory or a snapshot file, without a server
+    inspection   lists the contents of the five structures
 """

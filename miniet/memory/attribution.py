@@ -4,9 +4,9 @@ A block is attributed by its innermost frame that lies in a component's package.
 other frames are skipped: the standard library, other libraries, tests, and miniet's
 other packages, such as `common`. So the nodes of a `SortedDict` are attributed to the
 component that fills it. A block without such a frame is unattributed. Blocks that a
-module in `trace`, or directly in `memory`, allocates are also unattributed, so that
-measuring a server does not add to its size. A module's code is not attributed to the
-component that first imports it.
+module in `trace`, in `memory/bookkeeping` or directly in `memory` allocates are also
+unattributed, so that measuring a server does not add to its size. A module's code is
+not attributed to the component that first imports it.
 
 A block thus belongs to the package that allocated it. That package also keeps the
 block, because components follow two rules: copy incoming data that another component
@@ -54,7 +54,7 @@ _FILE = itemgetter(0)
 ROOT = Path(__file__).parents[2]
 """The directory that holds the `miniet` package."""
 _MEMORY = str(ROOT / "miniet" / "memory")
-_TRACE = f"{ROOT / 'miniet' / 'trace'}{os.sep}"
+_MEASURING = (f"{ROOT / 'miniet' / 'trace'}{os.sep}", f"{_MEMORY}{os.sep}bookkeeping")
 _PACKAGES = {component.value: component for component in Component} | {
     "auth": Component.ENGINE,  # tokens, and the permissions of active users
     "wire": Component.SERVER,  # connections and streams
@@ -134,7 +134,7 @@ def is_measurement(frames: Sequence[Frame]) -> bool:
 
 @lru_cache(maxsize=4096)
 def _is_measuring(file: str) -> bool:
-    return file.startswith(_TRACE) or file.rpartition(os.sep)[0] == _MEMORY
+    return file.startswith(_MEASURING) or file.rpartition(os.sep)[0] == _MEMORY
 
 
 @lru_cache(maxsize=4096)

@@ -26,6 +26,11 @@ class Counts:
     """Entries in the in-memory raft log (`MemoryStorage`)."""
     raft_payload_bytes: int = _count("raft.storage.entry_payload_bytes")
     """Bytes of data of the entries in the in-memory raft log."""
+    raft_data_bytes: int = _count("etcd.raft_data_bytes")
+    """Bytes that Go allocates for the data of those entries and the reloaded ones; 0
+    if the size of each entry is unknown."""
+    raft_reloaded_count: int = _count("etcd.raft_reloaded_count")
+    """Older entries that etcd would still hold after reading them from its WAL."""
     raft_first_index: int = _count("raft.storage.first_index")
     """Index of the first entry in the in-memory raft log."""
     raft_last_index: int = _count("raft.storage.last_index")
@@ -52,11 +57,14 @@ class Counts:
     """Generations in the index, including the empty generation of a deleted key."""
     index_revision_count: int = _count("store.index_revision_count")
     """Revisions in the index."""
-    index_cut_revision_count: int = _count("store.index_cut_revision_count")
+    index_array_bytes: int = _count("etcd.index_array_bytes")
+    """Size of the keys' arrays of generations and revisions in etcd; 0 if the history
+    of each key is unknown."""
+    index_cut_revision_count: int = _count("")
     """Revisions that the last compaction removed from keys that still exist. In etcd
     they still take memory: Go only re-slices a key's revision array, which keeps its
-    size until it must grow."""
-    index_compacted_revision_count: int = _count("store.index_compacted_revision_count")
+    size until it must grow. Only a planned workload has this count and the next."""
+    index_compacted_revision_count: int = _count("")
     """Revisions that the last compaction left in the index, 0 before the first."""
     compaction_keep_count: int = _count("store.compaction_keep_count")
     """Revisions that the running compaction must retain."""

@@ -75,6 +75,12 @@ _REMOVAL_MARKS = {
     Component.RAFT: "raft_first_index",
     Component.MVCC: "compact_revision",
 }
+# Bytes per item for its slots in hash tables and sorted lists, which `estimated_bytes`
+# leaves out.
+_KEY_SLOT_BYTES = 60
+_LEASE_SLOT_BYTES = 130
+_ATTACHED_KEY_SLOT_BYTES = 35
+_FURTHER_KEY_SLOT_BYTES = 65  # per key after the first, in a lease's set of keys
 
 
 def estimated_bytes(counts: Counts) -> dict[Component, int]:
@@ -83,6 +89,19 @@ def estimated_bytes(counts: Counts) -> dict[Component, int]:
     for component, items in _ITEM_BYTES.items():
         for name, size in items.items():
             sizes[component] += size * getattr(counts, name)
+    return sizes
+
+
+def whole_bytes(counts: Counts) -> dict[Component, int]:
+    """Return `estimated_bytes` plus the items' slots in hash tables and lists."""
+    sizes = estimated_bytes(counts)
+    sizes[Component.MVCC] += _KEY_SLOT_BYTES * counts.index_key_count
+    further_count = counts.attached_key_count - counts.keyed_lease_count
+    sizes[Component.LEASE] += (
+        _LEASE_SLOT_BYTES * counts.lease_count
+        + _ATTACHED_KEY_SLOT_BYTES * counts.attached_key_count
+        + _FURTHER_KEY_SLOT_BYTES * further_count
+    )
     return sizes
 
 

@@ -8,7 +8,8 @@ and the allocation header on Go 1.21, 1.22 and 1.26.
 import re
 from bisect import bisect_left
 from dataclasses import dataclass, replace
-from functools import lru_cache
+from functools import cache, lru_cache
+from itertools import pairwise
 from math import ceil
 
 PAGE_BYTES = 8192
@@ -24,6 +25,8 @@ _CLASSES_112 = (
     6912, 8192, 9472, 9728, 10240, 10880, 12288, 13568, 14336, 16384, 18432, 19072,
     20480, 21760, 24576, 27264, 28672, 32768,
 )  # fmt: skip
+ALLOCATION_FACTOR = 1.07
+"""Mean ratio of allocated to requested bytes, due to Go's size classes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -108,6 +111,12 @@ def size_class(size: float, go: Go) -> int:
     return go.size_classes[bisect_left(go.size_classes, ceil(size))]
 
 
+def mixed_bytes(total_bytes: float, count: int) -> int:
+    """Return what Go allocates for `count` objects of unknown, mixed sizes."""
+    rounding = min((ALLOCATION_FACTOR - 1) * total_bytes, PAGE_BYTES * count)
+    return round(total_bytes + rounding)
+
+
 def next_capacity(
     capacity: int, needed: int, item_bytes: int, go: Go, has_pointers: bool = False
 ) -> int:
@@ -127,6 +136,42 @@ def next_capacity(
     if has_pointers and _HEADERLESS_BYTES_MAX < size < go.size_classes[-1]:
         header = go.header_bytes
     return (size_class(size + header, go) - header) // item_bytes
+
+
+class Slices:
+    """The arrays of Go slices of one type that grow by single appends.
+
+    An array is given as (its size in bytes, the slice's capacity).
+
+    added_bytes: for each length at which an append replaces the array of a slice that
+        started empty, how much larger the new array is.
+    """
+
+    def __init__(self, item_bytes: int, go: Go, has_pointers: bool) -> None:
+        self._item_bytes, self._go, self._has_pointers = item_bytes, go, has_pointers
+        self._arrays = [(0, 0)]
+        while self._arrays[-1][1] < 1 << 32:
+            self._arrays.append(self.replaced(self._arrays[-1][1]))
+        self._capacities = [capacity for _, capacity in self._arrays]
+        self.added_bytes = {
+            old[1] + 1: new[0] - old[0] for old, new in pairwise(self._arrays)
+        }
+
+    def of(self, length: int) -> tuple[int, int]:
+        """Return the array of a slice that has grown from empty to `length` items."""
+        return self._arrays[bisect_left(self._capacities, length)]
+
+    def replaced(self, full: int) -> tuple[int, int]:
+        """Return the new array after an append to a full slice of `full` items."""
+        item_bytes, go = self._item_bytes, self._go
+        capacity = next_capacity(full, full + 1, item_bytes, go, self._has_pointers)
+        return size_class(item_bytes * capacity, go), capacity
+
+
+@cache
+def slices_of(item_bytes: int, go: Go, *, has_pointers: bool = False) -> Slices:
+    """Return the shared `Slices` for items of this size."""
+    return Slices(item_bytes, go, has_pointers)
 
 
 @lru_cache(maxsize=4096)

@@ -3,17 +3,14 @@
 Heap sizes come from tracemalloc, and the backend's size from the OS.
 """
 
-import gc
 import tracemalloc
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from pathlib import Path
 
 from miniet.common.compiled import INTERPRETED_VARIABLE, CompiledError, is_compiled
 from miniet.common.units import size
 from miniet.memory.attribution import component_of
 from miniet.memory.components import Component, GoComponent
-from miniet.memory.process import read_mapped_bytes
 from miniet.memory.tracing import TracingError
 
 ON_HEAP = {
@@ -28,6 +25,10 @@ _PLACES = {
     "backend": "file",
     "mapped backend": "resident part of the file",
 }
+_SHARED_PROCESS = (
+    "The heap is estimated from counts, because another node or server is alive in\n"
+    "this process. A variable or a notebook's output keeps even a closed node alive."
+)
 # The constructors of `Sizes` and its subclasses must work with only this argument,
 # because `dataclasses.asdict` copies a dict by calling its class with only the items.
 _Items = dict[str, int] | Iterable[tuple[str, int]]
@@ -42,24 +43,23 @@ class Sizes(dict[str, int]):
     def __repr__(self) -> str:
         width = max([14, *map(len, self)])
         return "\n".join(
-            f"{name:{width}}{size(count):>12}  {_PLACES.get(name, '')}"
-            for name, count in self.items()
+            f"{name:{width}}{self._text(name):>12}  {_PLACES.get(name, '')}"
+            for name in self
         )
+
+    def _text(self, name: str) -> str:
+        return size(self[name])
 
 
 class EtcdSizes(Sizes):
-    """Estimated bytes of etcd's heap.
+    """Estimated bytes of etcd's heap."""
 
-    note: a caveat that is printed below the sizes; usually empty.
-    """
-
-    def __init__(self, sizes: _Items = (), version: str = "", note: str = "") -> None:
+    def __init__(self, sizes: _Items = (), version: str = "") -> None:
         super().__init__(sizes)
-        self._version, self.note = version, note
+        self._version = version
 
     def __repr__(self) -> str:
-        lines = [f"{name:14}{self.cell(name)}" for name in self]
-        return "\n".join([*lines, *self.note.splitlines()])
+        return "\n".join(f"{name:14}{self.cell(name)}" for name in self)
 
     def cell(self, name: str) -> str:
         """Return the formatted size of a structure, labeled as an estimate."""
@@ -67,33 +67,32 @@ class EtcdSizes(Sizes):
 
 
 class NodeSizes(Sizes):
-    """Measured bytes by structure, printed beside the estimate for etcd.
+    """A node's or server's bytes by structure, printed beside the estimate for etcd.
 
     etcd: the estimated bytes of the four heap structures in etcd, under the same names.
+    is_estimate: whether its own heap sizes come from its counts, not from tracemalloc.
     """
 
     def __init__(
         self,
-        measured: _Items = (),
+        own: _Items = (),
         etcd: EtcdSizes | None = None,
-        other_node_count: int = 0,
+        is_estimate: bool = False,
     ) -> None:
-        super().__init__(measured)
+        super().__init__(own)
         self.etcd = etcd or EtcdSizes()
-        self._other_node_count = other_node_count
+        self.is_estimate = is_estimate
 
     def __repr__(self) -> str:
         lines = super().__repr__().splitlines()
         for position, name in enumerate(self):
             if name in self.etcd:
                 lines[position] += self.etcd.cell(name)
-        if count := self._other_node_count:
-            nodes = "1 other node" if count == 1 else f"{count} other nodes"
-            lines.append(
-                f"The measured heap includes {nodes} that a variable or a notebook's "
-                "output keeps alive."
-            )
-        return "\n".join([*lines, *self.etcd.note.splitlines()])
+        return "\n".join([*lines, *[_SHARED_PROCESS] * self.is_estimate])
+
+    def _text(self, name: str) -> str:
+        is_estimate = self.is_estimate and _PLACES.get(name) == "heap"
+        return "~" * is_estimate + super()._text(name)
 
 
 def heap_sizes(by_file: Iterable[tracemalloc.Statistic]) -> Sizes:
@@ -101,7 +100,7 @@ def heap_sizes(by_file: Iterable[tracemalloc.Statistic]) -> Sizes:
     totals: Counter[Component | None] = Counter()
     for statistic in by_file:
         totals[component_of(statistic.traceback[0].filename)] += statistic.size
-    return Sizes({name: totals[component] for name, component in ON_HEAP.items()})
+    return Sizes({name: totals[each] for name, each in ON_HEAP.items()})
 
 
 def go_heap_sizes(by_component: Mapping[str, int]) -> Sizes:
@@ -130,12 +129,11 @@ def check_can_measure(remedy: str = "") -> None:
         )
 
 
-def measure(backend_path: Path, backend_bytes: int) -> Sizes:
-    """Measure the sizes that `ToyNode.memory` returns."""
-    check_can_measure()
-    gc.collect()  # measure only what is still in use
-    sizes = heap_sizes(tracemalloc.take_snapshot().statistics("filename"))
-    sizes["backend"] = backend_bytes
-    if (mapped_bytes := read_mapped_bytes(backend_path)) is not None:  # only on Linux
-        sizes["mapped backend"] = mapped_bytes
-    return sizes
+def traced_sizes() -> Sizes:
+    """Measure the four heap structures of all nodes and servers in this process."""
+    return heap_sizes(tracemalloc.take_snapshot().statistics("filename"))
+
+
+def named_sizes(by_component: Mapping[Component, int]) -> Sizes:
+    """Return the bytes of the four heap structures, given those of each component."""
+    return Sizes({name: by_component[each] for name, each in ON_HEAP.items()})

@@ -16,12 +16,13 @@ Source: etcd v3.4.9 mvcc/kvstore_compaction.go.
 """
 
 from bisect import bisect_left
+from contextlib import nullcontext
 from typing import Final
 
 from miniet.common.schema import KEY_BUCKET, META_BUCKET
 from miniet.common.steps import checkpoint, step_bytes, step_items
 from miniet.mvcc.hash import EMPTY_HASH, add_records
-from miniet.mvcc.ports import BatchTx
+from miniet.mvcc.ports import BatchTx, IndexObserver
 from miniet.mvcc.records import Record
 from miniet.mvcc.revision import is_deletion_at, parse_revision_key, revision_key
 from miniet.mvcc.tree_index import TreeIndex
@@ -107,12 +108,14 @@ class CompactionJob:
         """Number of revisions that the compaction must not delete."""
         return len(self._keep)
 
-    def step_index(self, index: TreeIndex) -> None:
+    def step_index(self, index: TreeIndex, observer: IndexObserver | None) -> None:
         """Compact the next batch of keys in the index."""
-        if self._index_position is not None:
-            limit = _KEYS_PER_ITEM * step_items()
+        start, limit = self._index_position, _KEYS_PER_ITEM * step_items()
+        if start is None:
+            return
+        with observer.compacting(index, start, limit) if observer else nullcontext():
             self._index_position = index.compact(
-                self.revision, self._keep, self._index_position, limit
+                self.revision, self._keep, start, limit
             )
 
     def step_records(self, tx: BatchTx, limit: int) -> bool:

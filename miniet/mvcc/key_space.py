@@ -6,7 +6,7 @@ from miniet.common.steps import Steps
 from miniet.errors import InvariantError
 from miniet.mvcc.errors import StorePoisonedError
 from miniet.mvcc.kv import Event
-from miniet.mvcc.ports import Backend, KeyObserver, LeaseAttacher
+from miniet.mvcc.ports import Backend, IndexObserver, KeyObserver, LeaseAttacher
 from miniet.mvcc.tree_index import TreeIndex
 from miniet.releases import Release
 
@@ -29,6 +29,7 @@ class KeySpace:
     history_observers: called with the first and last revision to be read, before
         `Store.read_events` reads them.
     key_observers: are called for each key that is created or deleted.
+    index_observer: is called for each change of the index.
     is_loading: `Store.restore_steps` is running; nothing can be read or written.
     keeps_deletes: deletions at `compact_revision` are retained for watchers.
     keys_are_in_index: ranges with `keys_only` do not read the backend.
@@ -57,6 +58,7 @@ class KeySpace:
         self.prepare_changes: PrepareChanges | None = None
         self.history_observers: list[Callable[[int, int], None]] = []
         self.key_observers: list[KeyObserver] = []
+        self.index_observer: IndexObserver | None = None
         self.is_loading = False
         # For each open `PinnedTxn`, the store's compact revision when the transaction
         # was opened; oldest first.
@@ -83,6 +85,8 @@ class KeySpace:
     def _clear(self) -> None:
         for observer in self.key_observers:
             observer.on_clear()
+        if self.index_observer is not None:
+            self.index_observer.on_clear()
         self.index = TreeIndex(keeps_deletes=self.keeps_deletes)
         self.current_revision = 1
         self.compact_revision = -1

@@ -1,9 +1,12 @@
 """Protocols of the backend, the lessor and the observers, as the store uses them."""
 
 from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager
 from typing import Protocol
 
+from miniet.common.steps import Steps
 from miniet.mvcc.key_index import KeyIndex
+from miniet.mvcc.tree_index import TreeIndex
 
 
 class ReadTx(Protocol):
@@ -120,6 +123,32 @@ class KeyObserver(Protocol):
 
     def on_clear(self) -> None:
         """Called before the store is emptied; restored keys are not reported."""
+        ...
+
+
+class IndexObserver(Protocol):
+    """Follows every change of the index; must not change it or retain an entry."""
+
+    def on_put(self, entry: KeyIndex) -> None:
+        """Called after a put has added a revision to `entry`."""
+        ...
+
+    def on_delete(self, entries: Sequence[KeyIndex]) -> None:
+        """Called before live keys get their tombstones."""
+        ...
+
+    def compacting(
+        self, index: TreeIndex, start: bytes, limit: int
+    ) -> AbstractContextManager[None]:
+        """Wrap one call of `TreeIndex.compact` with these arguments."""
+        ...
+
+    def on_clear(self) -> None:
+        """Called when the store replaces its index with an empty one."""
+        ...
+
+    def load_steps(self, index: TreeIndex) -> Steps[None]:
+        """Run after the store has restored `index` from the backend."""
         ...
 
 

@@ -40,11 +40,6 @@ class StoreStatistics:
         compacted.
     generation_count: generations of all keys; a deleted key has an empty one, too.
     index_revision_count: revisions in the index, 17 bytes each.
-    index_cut_revision_count: revisions that the last compaction of the whole index
-        removed from keys that stayed in the index. Go keeps the memory of such
-        revisions until the key's array must grow; this index frees it.
-    index_compacted_revision_count: revisions that were in the index after that
-        compaction, 0 before the first.
     key_bytes: sum of the lengths of the keys in the index.
     current_revision: main revision of the last change, 1 for none.
     compact_revision: oldest readable revision, -1 before the first compaction.
@@ -61,8 +56,6 @@ class StoreStatistics:
     index_key_count: int
     generation_count: int
     index_revision_count: int
-    index_cut_revision_count: int
-    index_compacted_revision_count: int
     key_bytes: int
     current_revision: int
     compact_revision: int
@@ -257,7 +250,7 @@ class Store(KeySpace):
         if self._is_pinned(job):
             return True
         if not job.is_index_done:
-            job.step_index(self.index)
+            job.step_index(self.index, self.index_observer)
             checkpoint()
             return True
         deleted_before = job.deleted_count
@@ -370,6 +363,8 @@ class Store(KeySpace):
                 self.index.begin_bulk_load()
             yield from self._load_steps()
             self.index.end_bulk_load()
+            if self.index_observer is not None:
+                yield from self.index_observer.load_steps(self.index)
         except StoreDamagedError:
             self._clear()
             raise
@@ -405,8 +400,6 @@ class Store(KeySpace):
             index_key_count=len(index),
             generation_count=index.generation_count,
             index_revision_count=index.revision_count,
-            index_cut_revision_count=index.cut_revision_count,
-            index_compacted_revision_count=index.compacted_revision_count,
             key_bytes=index.key_bytes,
             current_revision=self.current_revision,
             compact_revision=self.compact_revision,

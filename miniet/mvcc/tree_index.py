@@ -39,22 +39,13 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
     revision_count: revisions in all generations.
     key_bytes: sum of the lengths of all keys in the index.
     newest_main: main revision of the last change; 0 before the first.
-    cut_revision_count: revisions that the last finished compaction dropped from keys
-        that are still in the index.
-    compacted_revision_count: revisions that were in the index after that compaction, 0
-        before the first.
-    compaction_count: compactions that have finished since this index was built.
     """
 
     __slots__ = (
         "_counter",
-        "_cut_so_far",
         "_entries",
         "_keys",
         "_unsorted",
-        "compacted_revision_count",
-        "compaction_count",
-        "cut_revision_count",
         "generation_count",
         "keeps_deletes",
         "key_bytes",
@@ -78,10 +69,6 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
         self.generation_count = 0
         self.revision_count = 0
         self.key_bytes = 0
-        self.cut_revision_count = 0
-        self.compacted_revision_count = 0
-        self.compaction_count = 0
-        self._cut_so_far = 0  # by the running compaction
 
     def __len__(self) -> int:
         return len(self._entries)
@@ -285,7 +272,6 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
         keys = list(islice(self._keys.irange(start), limit + 1 if limit else None))
         resume = keys.pop() if limit and len(keys) > limit else None
         if not start:
-            self._cut_so_far = 0
             self._counter.forget(at)
         without_history = []
         for entry in map(self._entries.__getitem__, keys):
@@ -294,10 +280,6 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
             else:
                 without_history.append(entry)
         keep.update(map(bytes, self.backend_keys(without_history, at)))
-        if resume is None:
-            self.cut_revision_count = self._cut_so_far
-            self.compacted_revision_count = self.revision_count
-            self.compaction_count += 1
         return resume
 
     def _compact_entry(self, entry: KeyIndex, at: int, keep: set[bytes]) -> None:
@@ -310,8 +292,6 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
             self._counter.removed(entry.key)
             self.generation_count -= 1
             self.key_bytes -= len(entry.key)
-        else:
-            self._cut_so_far += revisions
 
     def keep(self, at: int) -> set[bytes]:
         """Return the backend keys of all puts that a read at `at` sees.

@@ -280,6 +280,8 @@ class WriteTxn(ReadTxn):
         changes = self._changes
         sub = len(changes)
         entry = store.index.put(key, main, sub)
+        if store.index_observer is not None:
+            store.index_observer.on_put(entry)
         key, created = entry.key, entry.created_main
         kv = encode_key_value(key, created, main, entry.version, value, lease)
         store.batch_tx.append(KEY_BUCKET, revision_key(main, sub), kv)
@@ -339,6 +341,8 @@ class WriteTxn(ReadTxn):
         store, lessor = self._store, self._store.lessor
         for observer in store.key_observers:
             observer.on_delete(entries)
+        if store.index_observer is not None:
+            store.index_observer.on_delete(entries)
         keys = [entry.key for entry in entries]
         backend_keys = store.index.tombstone_all(
             entries, self.revision + 1, len(self._changes)

@@ -22,7 +22,6 @@ from datetime import timedelta
 from itertools import count
 from random import Random
 from typing import Any, Never, Self, cast
-from weakref import WeakValueDictionary
 
 from google.protobuf.message import Message
 
@@ -45,12 +44,13 @@ from miniet.engine.requests import (
     TxnRequest,
 )
 from miniet.errors import RequestError
+from miniet.memory.bookkeeping import Bookkeeping
 from miniet.memory.counts import Counts
-from miniet.memory.structures import NodeSizes, measure
+from miniet.memory.structures import NodeSizes
 from miniet.node import limits, settings
 from miniet.node import requests as messages
-from miniet.node.estimate import EtcdEstimate
 from miniet.node.events import Events
+from miniet.node.sizes import sizes_of
 from miniet.pb import rpc_pb2 as pb
 from miniet.pb.raft_internal_pb2 import InternalRaftRequest
 
@@ -60,8 +60,6 @@ ELECTION_TIMEOUT_S = 1
 # ms, and one client writes about this much in that time.
 WRITES_PER_COMMIT = 100
 BYTES_PER_COMMIT = 8 << 20
-
-_live_nodes: WeakValueDictionary[int, ToyNode] = WeakValueDictionary()
 
 
 class ToyNode(Calls, limits.PointsToServer):
@@ -117,8 +115,6 @@ class ToyNode(Calls, limits.PointsToServer):
         self._had_leases = False  # at the end of the last call
         self._lease_ids = count(1)
         self._guard = limits.CallGuard(self._file)
-        self._estimate = EtcdEstimate(release)
-        _live_nodes[id(self)] = self
 
         self.raft_log = raft.MemoryStorage()
         members = raft.ConfState(voters=(1,))
@@ -132,6 +128,9 @@ class ToyNode(Calls, limits.PointsToServer):
             self.store, self._clock, Random(0), release
         )
         self.lessor.range_deleter = self.store
+        self._books = Bookkeeping(  # only for the estimate in `memory`
+            self.store, self.raft_log, self._truncation, messages.ENTRY_HEADER_BYTES
+        )
         self._start()
 
     def _start(self) -> None:
@@ -141,7 +140,6 @@ class ToyNode(Calls, limits.PointsToServer):
         finish(self.store.restore_steps())  # reads every revision of every key
         self.lease_heap = self.lessor.heap
         self.key_index = self.store.index
-        self._estimate.key_arrays.restart()
 
         applied = self.raft_log.last_index()
         config = raft.RaftConfig(id=1, random=Random(0), applied=applied)
@@ -239,6 +237,7 @@ class ToyNode(Calls, limits.PointsToServer):
                 self.raft_log.set_hard_state(ready.hard_state)
             committed += ready.committed_entries
             self._raft.advance()
+        self._books.log.add(committed, self._position.disk_index)
         return committed
 
     def _apply(self, entry: raft.Entry) -> Any:
@@ -344,24 +343,27 @@ class ToyNode(Calls, limits.PointsToServer):
         `key_index` and `lease_heap` are rebuilt as new objects, so read them again.
 
         The raft log drops its entries up to the last snapshot that `snapshot_count`
-        triggered. The log can then be much smaller than in etcd 3.6 and later. Those
-        releases reload all entries after that snapshot from the WAL, even entries that
-        were already truncated in memory. The node has no WAL to reload from.
+        triggered. etcd 3.6 and later also reload the later entries that they had
+        already truncated. The node has no WAL to reload from, but its estimate for
+        etcd counts these entries.
         """
         with self._calling():
             self._file.reopen()
             for stream in self.watchers.streams():
                 stream.close()
-            if self._position.disk_index >= self.raft_log.first_index():
-                self.raft_log.compact(self._position.disk_index)
+            disk_index = self._position.disk_index
+            if disk_index >= self.raft_log.first_index():
+                self.raft_log.compact(disk_index)
+            self._books.log.restart(self.raft_log, disk_index, startup_count=1)
             self._start()
 
     def memory(self) -> NodeSizes:
         """Return each structure's memory in bytes, keyed by the name it is printed as.
 
         Heap sizes cover what each structure's package has allocated since you called
-        `tracemalloc.start()`. They include other nodes and servers in this process, and
-        internal objects that you still reference. Only Linux reports "mapped backend".
+        `tracemalloc.start()`. They include internal objects that you still reference.
+        If another node or server is alive in this process, they are estimated from this
+        one's counts instead, and marked `~`. Only Linux reports "mapped backend".
 
         The result is a dict. Its attribute `etcd` estimates the sizes of the four heap
         structures in the emulated etcd release, given this node's entire contents.
@@ -388,17 +390,14 @@ class ToyNode(Calls, limits.PointsToServer):
             DataError: the backend could not commit, as on a full disk.
         """
         self._guard.require_open()
-        measured = measure(self.backend.path, self.backend.size_bytes)
         counts = Counts.of_parts(
             raft=self._raft.statistics(),
             store=self.store.statistics(),
             lease=self.lessor.statistics(),
             watch=self.watchers.statistics(),
+            etcd=self._books.statistics(self._position.disk_index),
         )
-        estimate = self._estimate.sizes(
-            counts, self.raft_log, self.key_index, self.watchers.streams()
-        )
-        return NodeSizes(measured, estimate, len(_live_nodes) - 1)
+        return sizes_of(counts, self.watchers, self.backend, self.store.release.name)
 
     def close(self) -> None:
         """Delete the backend's file now, instead of at garbage collection or exit.
@@ -430,8 +429,6 @@ class ToyNode(Calls, limits.PointsToServer):
 
     def _finish_compaction(self) -> None:
         """Delete the revisions of the compaction that the store has just accepted."""
-        revision = self.store.compact_revision
-        self._estimate.key_arrays.add_compaction(self.key_index, revision)
         while self.store.compaction_pending:
             self.store.step_compaction()
         self.backend.commit()

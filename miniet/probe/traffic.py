@@ -10,7 +10,7 @@ from functools import cached_property
 from math import inf
 
 from miniet.memory.counts import Counts
-from miniet.memory.go_sizes import PAGE_BYTES
+from miniet.memory.go_sizes import ALLOCATION_FACTOR, PAGE_BYTES, mixed_bytes
 from miniet.probe.metrics import MetricSample
 from miniet.releases import Release
 
@@ -19,8 +19,6 @@ V2_WRITES = "etcd_debugging_store_writes_total"
 PUT_TOTAL = ("etcd_mvcc_put_total", "etcd_debugging_mvcc_put_total")
 DELETE_TOTAL = ("etcd_mvcc_delete_total", "etcd_debugging_mvcc_delete_total")
 """The delete counter's current name, followed by its name in etcd 3.3."""
-ALLOCATION_FACTOR = 1.07
-"""Mean ratio of allocated to requested bytes, due to Go's size classes."""
 FROM_WAL = "the WAL"
 """The start of the text that names the source of a raft log size estimate, if the entry
 sizes were read from the WAL. In that case, only the log's first index is estimated."""
@@ -243,9 +241,7 @@ class Traffic:
 
     def log_heap_bytes(self, payload_bytes: int, entry_count: int) -> int:
         """Return the Go heap bytes of a raft log with this payload and entry count."""
-        rounding = (ALLOCATION_FACTOR - 1) * payload_bytes
-        rounding = min(rounding, PAGE_BYTES * entry_count)
-        return round(payload_bytes + rounding) + self._slot_bytes(entry_count)
+        return mixed_bytes(payload_bytes, entry_count) + self._slot_bytes(entry_count)
 
     def payload_of_heap(self, heap_bytes: int, entry_count: int) -> int:
         """Estimate a raft log's payload bytes; the inverse of `log_heap_bytes`."""

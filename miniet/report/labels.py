@@ -8,6 +8,8 @@ _FIELDS = {
     # Counts
     "raft_entry_count": "raft log entries",
     "raft_payload_bytes": "raft log data",
+    "raft_data_bytes": "raft log data in etcd's heap",
+    "raft_reloaded_count": "older raft entries that etcd holds after a restart",
     "raft_first_index": "first raft log index",
     "raft_last_index": "last raft log index",
     "raft_snapshot_index": "last raft snapshot index",
@@ -20,6 +22,7 @@ _FIELDS = {
     "index_key_bytes": "size of the keys in the keyIndex",
     "index_generation_count": "generations in the keyIndex",
     "index_revision_count": "revisions in the keyIndex",
+    "index_array_bytes": "arrays of the keyIndex in etcd's heap",
     "index_cut_revision_count": "revisions of live keys removed by compaction",
     "index_compacted_revision_count": "revisions left by the last compaction",
     "compaction_keep_count": "revisions kept by the running compaction",

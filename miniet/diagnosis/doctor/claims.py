@@ -33,12 +33,12 @@ from miniet.diagnosis.doctor.thresholds import (
 from miniet.memory.components import COUNTERPARTS, GoComponent
 from miniet.memory.estimate import estimated_bytes
 from miniet.memory.go_numbers import go_integer
+from miniet.memory.go_sizes import ALLOCATION_FACTOR
 from miniet.memory.parts import Entry, Method, Part
 from miniet.memory.predict import calibration as fitted
 from miniet.memory.predict.history import History
 from miniet.memory.predict.live_heap import live_heap
 from miniet.probe.metrics import STARTED
-from miniet.probe.traffic import ALLOCATION_FACTOR
 from miniet.releases import TOKEN_TTL_S
 
 _TOKEN_BYTES = 170

@@ -53,6 +53,7 @@ from miniet.diagnosis.doctor.withheld import (
 )
 from miniet.memory.capture import Capture, Source
 from miniet.memory.go_numbers import go_integer
+from miniet.memory.go_sizes import ALLOCATION_FACTOR
 from miniet.memory.parts import Part
 from miniet.memory.predict import MemoryLimit, limit_of, under_release
 from miniet.memory.predict.limit import (
@@ -68,7 +69,6 @@ from miniet.memory.predict.raft_log import (
     LogLength,
     Replication,
 )
-from miniet.probe.traffic import ALLOCATION_FACTOR
 from miniet.releases import MAX_WALS, WAL_SEGMENT_BYTES
 
 _FREED_BY = {
@@ -235,6 +235,7 @@ class Sizing:
                 capture.counts,
                 backend_in_use_bytes=facts.live_data_bytes,
                 index_revision_count=capture.counts.key_count,
+                index_array_bytes=0,
             )
             capture = replace(capture, counts=counts)
         if Part.GARBAGE in fixed:

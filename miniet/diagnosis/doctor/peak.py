@@ -11,9 +11,9 @@ from miniet.diagnosis.doctor.claims import Heap, Suspect, total
 from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.doctor.operations import OPERATIONS
 from miniet.diagnosis.doctor.thresholds import SPIKE_BYTES_MIN, SUSPECT_SHARE
+from miniet.memory.go_sizes import ALLOCATION_FACTOR
 from miniet.memory.parts import Part
 from miniet.memory.predict import calibration as fitted
-from miniet.probe.traffic import ALLOCATION_FACTOR
 
 _SLACK = 1.2
 """The factor by which fragmentation lets a busy heap exceed Go's heap goal."""

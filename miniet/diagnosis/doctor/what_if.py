@@ -205,6 +205,7 @@ class _Projection:
             raft_entry_count=self.log_count,
             raft_last_index=self.log_count + scenario.snapshot_count,
             index_revision_count=now.key_count + old,
+            index_array_bytes=0,
             backend_in_use_bytes=scenario.data_bytes + history,
             backend_size_bytes=scenario.data_bytes + history,
         )

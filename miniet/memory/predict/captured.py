@@ -14,6 +14,7 @@ from miniet.memory.predict.limit import MemoryLimit, Observed, memory_limit
 from miniet.memory.predict.prediction import Prediction
 from miniet.memory.predict.profiles import profile_of
 from miniet.memory.predict.raft_log import WriteRate
+from miniet.memory.structures import EtcdSizes, go_heap_sizes
 from miniet.releases import release_of
 
 _NEEDED = {
@@ -35,6 +36,14 @@ def predict_capture(capture: Capture, *, peer_count: int | None = None) -> Predi
         peer_count: number of other cluster members; None to take it from the capture.
     """
     return step_capture(model_of(capture, peer_count=peer_count), capture)
+
+
+def etcd_sizes(capture: Capture) -> EtcdSizes:
+    """Return etcd's bytes for the four heap structures of a node or a server."""
+    counts = replace(capture.counts, connection_count=0)  # not part of the watchers
+    prediction = predict_capture(replace(capture, counts=counts), peer_count=0)
+    likely = {name: band.likely for name, band in prediction.components.items()}
+    return EtcdSizes(go_heap_sizes(likely), prediction.profile)
 
 
 def under_release(capture: Capture, version: str) -> Capture:

@@ -121,7 +121,7 @@ class History:
         grow it.
         """
         slots = counts.raft_entry_count + 1  # a dummy entry comes first
-        if is_restarted:
+        if is_restarted and not counts.put_total:
             self._log_start = slots
         elif counts.raft_first_index != self._first_index:
             at_cut = counts.raft_snapshot_index - counts.raft_first_index + 2

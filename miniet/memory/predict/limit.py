@@ -438,6 +438,8 @@ class _Member:
             self.counts,
             raft_entry_count=entries,
             raft_payload_bytes=round(mean * entries),
+            raft_data_bytes=0,
+            raft_reloaded_count=0,
         )
         model = GoModel.of_flags(self.profile, self.flags, peer_count=self.peer_count)
         heap = model.step(counts, measured=self.measured).live_heap.likely

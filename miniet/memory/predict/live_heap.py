@@ -5,9 +5,6 @@ counts, and returns a `Band`. The formulas follow etcd's data structures with th
 of Go; fitted constants are in `calibration.py`.
 """
 
-from collections.abc import Iterable
-from functools import cache
-
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
 from miniet.memory.etcd_sizes import (
@@ -18,7 +15,6 @@ from miniet.memory.etcd_sizes import (
 )
 from miniet.memory.go_sizes import (
     PAGE_BYTES,
-    Go,
     channel_bytes,
     grown_capacity,
     map_bytes,
@@ -76,70 +72,57 @@ def empty_heap(profile: Profile, peer_count: int) -> int:
 def raft_log(counts: Counts, profile: Profile, history: History) -> Band:
     """Predict the raft log: the data of its entries, and the array that holds them.
 
-    The likely value assumes that all entries have the mean size. The high value allows
-    for mixed sizes, which Go rounds up to its size classes. That rounding adds at most
-    a seventh of the payload, and less than a page per entry.
+    Without `Counts.raft_data_bytes`, the likely value assumes that all entries have the
+    mean size. The high value allows for mixed sizes, which Go rounds up to its size
+    classes. That adds at most a seventh of the payload, and less than a page per entry.
     """
-    count = counts.raft_entry_count
-    if not count:
+    count, payload = counts.raft_entry_count, counts.raft_payload_bytes
+    if counts.raft_data_bytes:
+        data = exactly(counts.raft_data_bytes)
+    elif count:
+        likely = max(payload, count * size_class(payload / count, profile.go))
+        mixed = round(min(1.15 * payload, payload + PAGE_BYTES * count))
+        data = Band(payload, likely, max(likely, mixed))
+    else:
         return exactly(0)
-    payload = counts.raft_payload_bytes
-    data = count * size_class(payload / count, profile.go)
-    release = profile.release
-    objects = count * release.entry_object_bytes
-    slots = history.log_slots * release.entry_slot_bytes + objects
-    least = payload + (count + 1) * release.entry_slot_bytes + objects
-    return exactly(counts.raft_unstable_payload_bytes) + Band(
-        round(least),
-        round(max(least, data + slots)),
-        round(
-            max(data, min(1.15 * payload, payload + PAGE_BYTES * count)) + 1.15 * slots
-        ),
-    )
-
-
-def entry_data_bytes(lengths: Iterable[int], go: Go, extra_bytes: int = 0) -> int:
-    """Return what Go allocates for the data of raft entries, given each one's length.
-
-    Add the result to a prediction for `raft_payload_bytes=0`, which has only the array.
-
-    Args:
-        extra_bytes: added to the length of each entry that is not empty.
-    """
-    allocated = cache(lambda length: length and size_class(length + extra_bytes, go))
-    return sum(map(allocated, lengths))
+    slot, entry = profile.release.entry_slot_bytes, profile.release.entry_object_bytes
+    used = (count + 1) * slot + count * entry
+    array = max(used, history.log_slots * slot + count * entry)
+    others = counts.raft_reloaded_count * (slot + entry)
+    others += counts.raft_unstable_payload_bytes
+    return data + Band(used, array, round(1.15 * array)) + exactly(others)
 
 
 def key_index(counts: Counts, profile: Profile, history: History) -> Band:
-    """Predict the treeIndex: keys, keyIndexes, generations, revisions and the B-tree.
-
-    Every key is assumed to have the mean length and number of revisions. Compaction
-    does not shrink the revision array of a key that still exists, because it only
-    re-slices the array. The array is replaced only when it must grow (see `KeyArray`).
-    """
+    """Predict the treeIndex: keys, keyIndexes, their arrays, and the B-tree."""
     keys = counts.index_key_count
     if not keys:
         return exactly(0)
-    go = profile.go
-    generations = mean_capacity(
-        0, counts.index_generation_count / keys, GENERATION_BYTES, go
-    )
-    fixed = keys * (
-        size_class(counts.index_key_bytes / keys, go)
-        + KEY_INDEX_BYTES
-        + GENERATION_BYTES * generations
-    )
+    each = size_class(counts.index_key_bytes / keys, profile.go) + KEY_INDEX_BYTES
+    tree = keys * profile.release.tree_item_bytes
+    fixed = Band(*(round(keys * each + tree * share) for share in fitted.TREE_SHARE))
+    if counts.index_array_bytes:
+        return fixed + exactly(counts.index_array_bytes)
+    return fixed + _average_arrays(counts, profile, history)
+
+
+def _average_arrays(counts: Counts, profile: Profile, history: History) -> Band:
+    """Predict the arrays of keys that all have the same history; see `KeyArray`."""
+    keys = counts.index_key_count
+    mean_count = counts.index_generation_count / keys
+    slots = keys * mean_capacity(0, mean_count, GENERATION_BYTES, profile.go)
     arrays = REVISION_BYTES * history.array_count * history.array_slots
-    low, likely, high = (
-        round(keys * profile.release.tree_item_bytes * share)
-        for share in fitted.TREE_SHARE
-    )
-    exact = REVISION_BYTES * counts.index_revision_count
-    return Band(
-        round(fixed + min(arrays, exact) + low),
-        round(fixed + arrays + likely),
-        round(fixed + 1.1 * arrays + high),
-    )
+    used = REVISION_BYTES * counts.index_revision_count
+    revisions = Band(round(min(arrays, used)), round(arrays), round(1.1 * arrays))
+    return exactly(GENERATION_BYTES * slots) + revisions
+
+
+def structure_bytes(component: GoComponent, counts: Counts, profile: Profile) -> Band:
+    """Predict the raft log or the keyIndex from one set of counts."""
+    history = History(profile)
+    history.see(counts, is_restarted=False, rested_s=0)
+    predict = {GoComponent.RAFT: raft_log, GoComponent.MVCC: key_index}[component]
+    return predict(counts, profile, history)
 
 
 def backend(counts: Counts, profile: Profile, history: History) -> Band:

@@ -16,7 +16,7 @@ import mmap
 import os
 import random
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -32,8 +32,10 @@ from miniet.common.schema import CONSISTENT_INDEX_KEY, META_BUCKET
 from miniet.common.terminal import get_logger
 from miniet.engine import Engine, EngineConfig
 from miniet.engine.compactor import Compactor, PeriodicCompactor, RevisionCompactor
+from miniet.engine.log_snapshots import truncation_of
 from miniet.engine.membership import Member
 from miniet.errors import DataError
+from miniet.memory.bookkeeping import Bookkeeping
 from miniet.pb import etcdserver_pb2
 from miniet.raft import EntryType, MemoryStorage, Snapshot
 from miniet.raft.codec import decode_conf_change
@@ -68,6 +70,9 @@ _LMDB_OVERHEAD_BYTES = 12 * mmap.PAGESIZE
 """Bytes that do not count toward the space quota, so that it behaves as in etcd. A
 nearly empty store takes 17 pages in LMDB, but 5 in bbolt, which inlines buckets."""
 
+_STARTUP_ENTRIES = 2
+"""A restart adds the new leader's empty entry, and one that publishes the member."""
+
 OpenWal = Callable[[Path, WalSnapshot], tuple[Wal, WalContents]]
 
 
@@ -82,10 +87,20 @@ class BuiltMember:
     """Holds a memory-only member's files; removed at process exit at the latest."""
     call_metrics: CallMetrics
     """Counts of client calls; the transport writes them."""
+    books: Bookkeeping = field(init=False)
     network: Network | None = None
     """The connections to other members; None for a single member."""
     followed: FollowedRelease | None = None
     """None if `--emulate` fixes the rules."""
+
+    def __post_init__(self) -> None:
+        self.use(self.engine)
+
+    def use(self, engine: Engine) -> None:
+        """Replace the engine with one that has not loaded its state yet."""
+        self.engine, rule = engine, truncation_of(engine.config)
+        self.books = Bookkeeping(engine.store, engine.raft_storage, rule)
+        engine.log_snapshots.on_applied = self.books.log.add
 
     def statistics(self) -> ServerStatistics:
         """Return the current statistics of every component."""
@@ -98,6 +113,7 @@ class BuiltMember:
             watch=engine.watch,
             wal=self.log.statistics(),
             requests=self.call_metrics.statistics(),
+            etcd=self.books.statistics(engine.snapshot_index),
             network=self.network.statistics() if self.network else NetworkStatistics(),
         )
 
@@ -122,6 +138,7 @@ class BuiltMember:
         if self.temporary_directory is not None:
             self.temporary_directory.cleanup()
         self.engine.free()
+        self.books.close()
 
 
 def build_member(
@@ -197,11 +214,29 @@ def build_member(
     new_engine = partial(_engine, config, identity, client_urls, durations, *parts)
     metrics = call_metrics or CallMetrics()
     member = BuiltMember(new_engine(), backend, log, temporary, metrics)
+    is_restart = storage.last_index() > 0
     _restore(member, config, identity, new_engine)
+    if is_restart:
+        _note_restart(member, previous)
     member.followed = followed
     if followed is not None and followed.release is not None:
         member.engine.follow(followed.release)
     return member
+
+
+def _note_restart(member: BuiltMember, previous: BuiltMember | None) -> None:
+    """Tell the bookkeeping which entries etcd would have read from its WAL.
+
+    A memory-only member starts from its last snapshot in memory. So it takes the sizes
+    of the older entries, and the index of the last disk snapshot, from `previous`.
+    """
+    snapshots = member.engine.log_snapshots
+    if previous is not None:
+        member.books.log = previous.books.log
+        snapshots.on_applied = member.books.log.add
+        snapshots.set_disk_index(previous.engine.log_snapshots.disk_index)
+    log = member.engine.raft_storage
+    member.books.log.restart(log, snapshots.disk_index, _STARTUP_ENTRIES)
 
 
 def _followed(
@@ -231,7 +266,7 @@ def _restore(
         # the checks. It changes the log, so a new engine must load the log again.
         if config.force_new_cluster and storage.last_index():
             leave_others(identity.NodeID, storage, log, backend)
-            member.engine = new_engine()
+            member.use(new_engine())
             member.engine.restore()
     except BaseException as error:
         member.close(commit=False)

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 
 from miniet.backend import BackendStatistics
 from miniet.lease import LeaseStatistics
+from miniet.memory.bookkeeping import EtcdStatistics
 from miniet.mvcc import StoreStatistics
 from miniet.raft import RaftStatistics
 from miniet.wal import WalStatistics
@@ -96,5 +97,7 @@ class ServerStatistics:
     """The WAL; all zero for a memory-only server."""
     requests: RequestStatistics
     """Open calls; all zero for a member that serves no clients."""
+    etcd: EtcdStatistics
+    """Sizes that etcd would have allocated after the same requests."""
     network: NetworkStatistics = field(default_factory=NetworkStatistics)
     """The connections to other members, and the messages queued for them."""

@@ -13,7 +13,7 @@ from miniet.embedded.processes.process import pause
 from miniet.errors import MinietError
 from miniet.memory.go_sizes import Go
 from miniet.memory.process import ProcessMemory, read_process, reset_peak
-from miniet.memory.structures import ON_HEAP, NodeSizes, Sizes
+from miniet.memory.structures import ON_HEAP, NodeSizes, Sizes, traced_sizes
 from miniet.node.toy_node import ToyNode
 from miniet.tools.comparison.etcd_calls import EtcdCalls
 from miniet.tools.comparison.heap import LiveHeap, read_live_heap
@@ -36,7 +36,16 @@ class NodeMeter:
     def __init__(self, node: ToyNode) -> None:
         self._node = node
         # The baseline is not zero if the caller was already tracing other nodes.
-        self._empty = node.memory()
+        self._empty = self._memory()
+
+    def _memory(self) -> NodeSizes:
+        """Measure the node, even beside others: their memory is in the baseline."""
+        sizes = self._node.memory()
+        return (
+            NodeSizes(sizes | traced_sizes(), sizes.etcd)
+            if sizes.is_estimate
+            else sizes
+        )
 
     def begin(self) -> None:
         self._requests_before = self._request_counts()
@@ -45,7 +54,7 @@ class NodeMeter:
 
     def end(self) -> NodeReading:
         end_bytes, peak_bytes = tracemalloc.get_traced_memory()
-        measured = self._node.memory()
+        measured = self._memory()
         heap = {name: max(0, measured[name] - self._empty[name]) for name in ON_HEAP}
         return NodeReading(
             heap_bytes=sum(heap.values()),

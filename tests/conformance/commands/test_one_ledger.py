@@ -13,7 +13,7 @@ from miniet.client import EtcdClient
 from miniet.diagnosis.evidence import collect
 from miniet.diagnosis.view.form import submit
 from miniet.diagnosis.view.history import MemberHistory
-from miniet.probe.traffic import ALLOCATION_FACTOR
+from miniet.memory.go_sizes import ALLOCATION_FACTOR
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 

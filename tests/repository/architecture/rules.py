@@ -34,21 +34,28 @@ MAY_IMPORT: dict[str, set[str]] = {
     "wal": {"raft.messages", "raft.codec"},
     "backend": {"mvcc.kv", "mvcc.revision"},
     "engine": CORE - {"peer"},
-    "server": COMPONENTS | {"memory", "memory.inspection", "pb", "wire"},
+    "server": COMPONENTS
+    | {"memory", "memory.bookkeeping", "memory.inspection", "pb", "wire"},
     "report": MODEL | {"memory.inspection"},
     "client": {"memory.inspection.model", "pb"},
     "probe": {"backend", "client", "memory", "pb", "server.settings", "wal"},
     "node": {"backend", "engine", "lease", "mvcc", "raft", "watch", "pb", *MODEL}
-    | {"client.calls", "client.errors"}
+    | {"client.calls", "client.errors", "memory.bookkeeping"}
     | {"server.rpc.rpc_errors", "server.settings.config"},
     "memory": set(),
     "memory.predict": {"memory.capture", "memory.components", "memory.counts"}
-    | {"memory.etcd_sizes", "memory.go_numbers", "memory.go_sizes"},
+    | {
+        "memory.etcd_sizes",
+        "memory.go_numbers",
+        "memory.go_sizes",
+        "memory.structures",
+    },
+    "memory.bookkeeping": {"memory.etcd_sizes", "memory.go_sizes", "mvcc", "raft"},
     "memory.datadir": {"backend", "engine", "memory", "mvcc", "raft", "wal"},
     "memory.inspection": COMPONENTS | MODEL | {"memory.datadir"},
     "trace": COMPONENTS | MODEL | {"report", "server"},
     "embedded": COMPONENTS
-    | {"client", "memory.datadir", "memory.inspection", *MODEL}
+    | {"client", "memory.bookkeeping", "memory.datadir", "memory.inspection", *MODEL}
     | {"pb", "server", "trace"},
     # Users catch the same startup errors, whichever process runs the member.
     "embedded.cluster": {"client", "embedded", "memory.capture", "pb", "probe"}

@@ -23,6 +23,7 @@ from miniet.diagnosis.doctor.thresholds import (
 )
 from miniet.diagnosis.doctor.usage import Usage, is_large, usage_of
 from miniet.diagnosis.evidence.entry_sizes import outlier_count
+from miniet.memory.go_sizes import ALLOCATION_FACTOR
 from miniet.memory.parts import Part
 from miniet.memory.predict.limit import LEARNT_BYTES, LEARNT_ENTRIES
 from miniet.memory.predict.raft_log import (
@@ -32,7 +33,6 @@ from miniet.memory.predict.raft_log import (
     Replication,
     advise_flags,
 )
-from miniet.probe.traffic import ALLOCATION_FACTOR
 from miniet.releases import CATCHUP_ENTRIES
 
 _SAVED_SHARE_MIN = 0.25

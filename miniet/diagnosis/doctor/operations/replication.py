@@ -6,8 +6,8 @@ from miniet.common.units import MIB, counted, number, size
 from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.doctor.operations.model import Activity, Operation
 from miniet.diagnosis.doctor.thresholds import NOISE_BYTES
+from miniet.memory.go_sizes import ALLOCATION_FACTOR
 from miniet.memory.parts import Part
-from miniet.probe.traffic import ALLOCATION_FACTOR
 
 _PAUSE_S = 60
 """How long raft entries may stay in memory after a logged event. A snapshot send pauses

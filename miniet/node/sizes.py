@@ -1,0 +1,74 @@
+"""Builds the result of `ToyNode.memory` from the node's counts and watch streams."""
+
+import gc
+from collections import defaultdict
+from dataclasses import replace
+from itertools import chain
+from operator import attrgetter
+
+from miniet.backend.backend import Backend
+from miniet.memory.bookkeeping import member_count
+from miniet.memory.capture import Capture
+from miniet.memory.counts import Counts
+from miniet.memory.estimate import whole_bytes
+from miniet.memory.predict.calibration import SEND_QUOTA_BYTES
+from miniet.memory.predict.captured import etcd_sizes
+from miniet.memory.process import read_mapped_bytes
+from miniet.memory.structures import (
+    NodeSizes,
+    check_can_measure,
+    named_sizes,
+    traced_sizes,
+)
+from miniet.watch import WatchableStore
+
+_WINDOW_BYTES = 64 << 10
+"""HTTP/2's initial window: what etcd can send on a stream that nobody reads."""
+
+
+def sizes_of(
+    counts: Counts, watchers: WatchableStore, backend: Backend, release: str
+) -> NodeSizes:
+    """Measure a node, and estimate the heap of etcd `release` for the same contents."""
+    check_can_measure()
+    gc.collect()  # measure only what is still in use
+    is_shared = member_count() > 1  # tracemalloc cannot tell the members apart
+    sizes = named_sizes(whole_bytes(counts)) if is_shared else traced_sizes()
+    sizes["backend"] = backend.size_bytes
+    if (mapped_bytes := read_mapped_bytes(backend.path)) is not None:  # only on Linux
+        sizes["mapped backend"] = mapped_bytes
+
+    encoded_bytes, events = _unread(watchers)
+    counts = replace(counts, held_event_count=len(events), held_event_bytes=sum(events))
+    capture = Capture(label="", time_s=0, product="", profile=release, counts=counts)
+    in_etcd = etcd_sizes(capture)
+    in_etcd["watchers"] += encoded_bytes
+    return NodeSizes(sizes, in_etcd, is_shared)
+
+
+def _unread(watchers: WatchableStore) -> tuple[int, list[int]]:
+    """Work out what etcd would hold for the responses that no client has read.
+
+    gRPC sends until the client's flow-control window is full, and then queues a little
+    more. It also encodes one more response before it finds that the queue is full. etcd
+    frees an event once every stream has encoded it.
+
+    Returns:
+        The bytes of the encoded responses, and the size of each event that etcd keeps.
+    """
+    encoded_bytes = 0
+    kept = [each for batches in watchers.victims.values() for each in batches.values()]
+    for stream in watchers.streams():
+        offset, is_blocked = 0, False
+        for batch in (each[2] for each in stream.outbox if isinstance(each, tuple)):
+            if not is_blocked and offset + batch.byte_count > _WINDOW_BYTES:
+                encoded_bytes += batch.byte_count
+            if is_blocked := offset >= _WINDOW_BYTES + SEND_QUOTA_BYTES:
+                kept.append(batch)
+            offset += batch.byte_count
+    # Watchers that catch up together in etcd share the events of one pass. The node
+    # serves each new watcher alone, so merge what they have read at the same revision.
+    passes = defaultdict[int, set[bytes]](set)
+    for batch in set(kept):
+        passes[batch.history_end].update(map(attrgetter("encoded"), batch.events))
+    return encoded_bytes, [*map(len, chain(*passes.values()))]
