@@ -1,9 +1,9 @@
 """`miniet keys`: show which keys use an etcd's space and memory."""
 
 import json
-import time
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+import os
+from collections.abc import Sequence
+from dataclasses import dataclass
 
 import click
 
@@ -19,19 +19,13 @@ from miniet.cli.target import (
     target_argument,
     wal_dir_option,
 )
-from miniet.client import Credentials, EtcdClient
+from miniet.client import ClientError, Credentials, EtcdClient
 from miniet.client.endpoint import is_path
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.private_files import open_private
 from miniet.common.terminal import escape
-from miniet.common.units import counted, duration, number, size
-from miniet.diagnosis.evidence.endpoint.key_pages import (
-    LOADED_VALUES_MAX,
-    KeyReader,
-    KeyReading,
-    page_keys_max,
-    pair_bytes_max,
-)
+from miniet.common.units import size
+from miniet.diagnosis.evidence.endpoint.small_scan import scan_keys
 from miniet.diagnosis.evidence.key_sizes import KeyTally
 from miniet.diagnosis.evidence.model import KeyFacts
 from miniet.diagnosis.pages.prefixes import keys_page
@@ -42,26 +36,24 @@ from miniet.memory.prefixes import DEPTH_MAX, PrefixTally
 from miniet.memory.records import to_json
 from miniet.probe.capture import capture_etcd, own_capture
 from miniet.probe.etcd_server import EtcdServer
-from miniet.releases import release_of
+from miniet.probe.go_heap import read_heap
 from miniet.report import text
 
 _OF_LOG = ("log_entry_count", "log_bytes")
-_KEY_S = 120e-6
-_PAGE_S = 0.003
-"""A scan takes `_KEY_S` seconds per key plus `_PAGE_S` seconds per page of keys, mostly
-in rate-limiting pauses."""
+_REFUSED = ("PERMISSION_DENIED", "UNIMPLEMENTED")
+_LARGE_FILES = "/var/tmp"
+_FOR_THE_LOG = "For the raft log, run this command on the server's data directory."
 
 
 @dataclass(slots=True)
 class _Answer:
     """The result of reading a target: its capture, and notes for the user.
 
-    `unseen` names the values that were unavailable, and `estimated` the estimated ones.
+    `unseen` names the values that were unavailable.
     """
 
     capture: Capture
     unseen: Sequence[str] = ()
-    estimated: Mapping[str, str] = field(default_factory=dict)
     notes: Sequence[str] = ()
 
 
@@ -81,8 +73,8 @@ class _Answer:
     "--exact",
     is_flag=True,
     help=(
-        "Download a snapshot of the server and count exactly. By default, value "
-        "sizes and history are estimated from a sample."
+        "Fail if the server refuses a snapshot. By default, the live keys of a small "
+        "store are then read instead, without their history."
     ),
 )
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
@@ -102,8 +94,8 @@ def command(
     miniet keys /var/lib/etcd      a data directory, even while it is in use
     miniet keys backup.db          a file written by etcdctl snapshot save
 
-    A running server is scanned in small, rate-limited pages. Raft log usage is
-    available only from a data directory.
+    From a running server, this downloads a snapshot to a private temporary file.
+    Raft log usage is available only from a data directory.
 
     Exit status: 0 on success, 2 on error.
     """
@@ -112,31 +104,22 @@ def command(
         target = choose_endpoint(target, credentials)
         if is_path(target):
             answer = _read_files(target, tally, wal_dir)
-        elif exact:
-            answer = _fetch(target, credentials, tally)
         else:
-            answer = _ask(target, credentials, tally)
+            answer = _read_server(target, credentials, tally, exact)
     except (MinietError, OSError) as error:
         give_up(error)
     table = table_of(
         tally,
         is_divided=prefix_depth is not None,
         unseen=answer.unseen,
-        estimated=answer.estimated,
     )
-    keys = tally.facts(unseen=answer.unseen, estimated=answer.estimated)
+    keys = tally.facts(unseen=answer.unseen)
     click.echo((_json if as_json else _text)(target, answer, table, keys), nl=False)
 
 
 def _text(target: str, answer: _Answer, table: PrefixTable, keys: KeyFacts) -> str:
-    capture = answer.capture
-    page = keys_page(
-        table,
-        title=f"Keys of {capture.product}: {target}",
-        profile=capture.profile,
-        notes=answer.notes,
-        keys=keys,
-    )
+    title = f"Keys of {answer.capture.product}: {target}"
+    page = keys_page(table, answer.capture, title, notes=answer.notes, keys=keys)
     return text.write(page)
 
 
@@ -165,12 +148,39 @@ def _read_files(path: str, tally: PrefixTally, wal_dir: str | None = None) -> _A
     return _Answer(capture, unseen=_OF_LOG if is_alone else (), notes=notes)
 
 
-def _fetch(endpoint: str, credentials: Credentials, tally: PrefixTally) -> _Answer:
-    """Fetch a server's whole backend and count its keys."""
+def _read_server(
+    endpoint: str, credentials: Credentials, tally: KeyTally, is_exact: bool
+) -> _Answer:
+    """Count the keys in a server's snapshot, or else the live keys of a small store."""
+    with EtcdClient(endpoint, credentials=credentials) as client:
+        server = EtcdServer.open(client, None)
+        capture = own_capture(client) or capture_etcd(
+            server, read_heap(server), samples=False, is_bounded=True
+        )
+        try:
+            answer = _fetch(client, tally)
+            return _Answer(capture, answer.unseen, [*answer.notes, _FOR_THE_LOG])
+        except ClientError as error:
+            if is_exact or error.code not in _REFUSED:
+                raise
+            keys = scan_keys(server, capture, tally, has_history=False)
+            if keys is None or not keys.is_complete:
+                raise ClientError(
+                    f"{error}; a store of this size is counted from a snapshot, so log "
+                    "in as a user with the root role, or pass the data directory",
+                    error.code,
+                ) from error
+    note = "Only the live keys were read, because the server refused a snapshot."
+    return _Answer(capture, unseen=keys.prefixes.unseen, notes=[note])
+
+
+def _fetch(client: EtcdClient, tally: PrefixTally) -> _Answer:
+    """Download a server's whole backend and count its keys."""
+    # /tmp is often in memory, which the member on this host may need.
+    is_on_disk = "TMPDIR" not in os.environ and os.access(_LARGE_FILES, os.W_OK)
     with (
-        EtcdClient(endpoint, credentials=credentials) as client,
         exit_on_signals(),
-        TemporaryDirectory() as directory,
+        TemporaryDirectory(parent=_LARGE_FILES if is_on_disk else None) as directory,
         open_private(f"{directory}/snapshot.db", "wb") as file,
     ):
         total = client.status().dbSize
@@ -184,83 +194,6 @@ def _fetch(endpoint: str, credentials: Credentials, tally: PrefixTally) -> _Answ
                 advance(total - part.remaining_bytes, total)
         file.flush()
         return _read_files(file.name, tally)
-
-
-def _ask(endpoint: str, credentials: Credentials, tally: PrefixTally) -> _Answer:
-    """Read the keys of a server page by page, and count them."""
-    with EtcdClient(endpoint, credentials=credentials) as client:
-        server = EtcdServer.open(client, None)
-        capture = own_capture(client) or capture_etcd(
-            server, None, samples=False, is_bounded=True
-        )
-    counts = capture.counts
-    is_known = "compact_revision" not in capture.unseen
-    release = release_of(capture.profile)
-    total = counts.backend_in_use_bytes or counts.backend_size_bytes
-    at_once = LOADED_VALUES_MAX * pair_bytes_max(server.settings.values)
-    # A scan of a small database loads at most twice the database's size, because the
-    # server holds each response both decoded and encoded.
-    if is_small := 0 < 2 * total <= at_once:
-        at_once = 2 * total
-    _say(_cost(capture, page_keys_max(release, is_small), at_once, total))
-    started = time.monotonic()
-    with (
-        EtcdClient(endpoint, credentials=credentials) as client,
-        progress("Reading") as advance,
-    ):
-        reader = KeyReader(
-            client,
-            tally,
-            release=release,
-            is_small=is_small,
-            compact_revision=counts.compact_revision if is_known else None,
-            on_keys=lambda done: advance(done, counts.key_count),
-        )
-        reading = reader.read()
-    took_s = time.monotonic() - started
-    return _Answer(
-        capture,
-        unseen=reading.unseen,
-        estimated=reading.estimated,
-        notes=[*_reading_notes(reading, took_s), _note_on_exact(capture)],
-    )
-
-
-def _cost(capture: Capture, page_keys: int, at_once: int, total: int) -> str:
-    """Describe the scan's worst-case cost to the server, and a cheaper alternative."""
-    count = capture.counts.key_count
-    keys = "the keys" if "key_count" in capture.unseen else counted(count, "key")
-    said = f"Reading {keys} in small pages"
-    if (seconds := count * (_KEY_S + _PAGE_S / page_keys)) > 5:
-        said += f"; this takes about {duration(seconds)} or longer"
-    return (
-        f"{said}. At worst, the server holds {size(at_once)} for one request, reads "
-        f"{size(total)} of its backend, and doubles its heap with garbage. A snapshot "
-        "needs less of its memory, and is faster for many keys: run this command on a "
-        "file from `etcdctl snapshot save`, or with --exact."
-    )
-
-
-def _reading_notes(reading: KeyReading, took_s: float) -> Iterator[str]:
-    yield (
-        f"Read {counted(reading.key_count, 'key')} at revision "
-        f"{number(reading.revision)} in {duration(took_s)} with "
-        f"{counted(reading.request_count, 'request')}."
-    )
-    if reading.compacted_count:
-        yield (
-            "A compaction occurred during the scan; the remaining keys were read at "
-            "a later revision."
-        )
-
-
-def _note_on_exact(capture: Capture) -> str:
-    """Return a note on how to get exact sizes and the raft log's usage."""
-    held = size(capture.counts.backend_size_bytes)
-    return (
-        f"For exact sizes, use --exact, which downloads {held}. To include the raft "
-        "log, run this command on the server's data directory."
-    )
 
 
 def _say(line: str) -> None:

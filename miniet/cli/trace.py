@@ -108,7 +108,7 @@ def command(html_path: Path | None, flags: Sequence[str], program: list[str]) ->
                 _redirect_etcdctl(environment, etcd)
             etcd._link().call("use_one_frame")
             result, status = _trace(etcd, program, environment)
-            if not etcd._link().call("had_clients"):
+            if not result.had_clients:
                 _report(f"no client connected to {etcd.url}")
     except (MinietError, OSError, RuntimeError) as error:
         give_up(error)

@@ -78,6 +78,9 @@ class Capture:
     """The fields of `counts` that are unavailable. Their value 0 is a placeholder."""
     estimated: Mapping[str, str] = field(default_factory=dict)
     """Maps each estimated field of `counts` to the basis of the estimate."""
+    bounds: Mapping[str, tuple[int, int]] = field(default_factory=dict)
+    """Maps some fields of `counts` that are not exact to their least and greatest
+    possible value. They make the prediction of the raft log or the keyIndex a range."""
     process: ProcessMemory | None = None
     """The memory usage of the process; None if it runs on another machine."""
     baseline: ProcessMemory | None = None

@@ -1,12 +1,13 @@
 """`Counts`: a member's object counts and sizes, defined alike for miniet and etcd."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from operator import attrgetter
 from types import SimpleNamespace
 from typing import Any, Self
 
 from miniet.memory.components import Component
+from miniet.memory.go_sizes import Go, allocated_bytes
 
 
 def _count(source: str) -> int:
@@ -204,6 +205,17 @@ class Counts:
     def to_json(self) -> dict[str, int]:
         """Return the fields by name."""
         return {spec.name: getattr(self, spec.name) for spec in fields(self)}
+
+
+def log_bounds(
+    fewest: Sequence[int], most: Sequence[int], go: Go
+) -> dict[str, tuple[int, int]]:
+    """Return `Capture.bounds` for a raft log between these two lists of entry sizes."""
+    low, high = (max(allocated_bytes(sizes, go), 1) for sizes in (fewest, most))
+    return {
+        "raft_entry_count": (len(fewest), len(most)),
+        "raft_data_bytes": (low, high),
+    }
 
 
 _READERS = {

@@ -35,6 +35,9 @@ class Files:
     """Payload bytes of the entries that startup replays."""
     snapshot_index: int | None = None
     """Index of the last raft snapshot; 0 for none."""
+    running_array_bytes_max: int = 0
+    """The most that `Counts.index_array_bytes` can be in an etcd that has written these
+    files and has not restarted since."""
     damages: tuple[Damage, ...] = ()
     """The damaged parts of the files; empty if everything was readable."""
     has_checksum: bool | None = None

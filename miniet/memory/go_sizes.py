@@ -7,6 +7,8 @@ and the allocation header on Go 1.21, 1.22 and 1.26.
 
 import re
 from bisect import bisect_left
+from collections import Counter
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from functools import cache, lru_cache
 from itertools import pairwise
@@ -14,6 +16,10 @@ from math import ceil
 
 PAGE_BYTES = 8192
 """Allocations above the largest size class take whole pages of this size."""
+ROUNDING_MAX = 1.25
+"""Go allocates at most this many times the size of an object of 64 bytes or more."""
+GROWTH_MAX = 2.25
+"""A slice's new array has at most this many times the slots of the full one."""
 MAP_HEADER_BYTES = 48
 CHANNEL_HEADER_BYTES = 96
 _HEADERLESS_BYTES_MAX = 512
@@ -109,6 +115,11 @@ def size_class(size: float, go: Go) -> int:
     if size > go.size_classes[-1]:
         return ceil(size / PAGE_BYTES) * PAGE_BYTES
     return go.size_classes[bisect_left(go.size_classes, ceil(size))]
+
+
+def allocated_bytes(sizes: Iterable[int], go: Go) -> int:
+    """Return how many bytes Go allocates for objects of these sizes."""
+    return sum(size_class(size, go) * count for size, count in Counter(sizes).items())
 
 
 def mixed_bytes(total_bytes: float, count: int) -> int:

@@ -57,6 +57,9 @@ class PrefixTable:
     """Sum of the smallest prefixes, if there are more than `ROWS_MAX`."""
     other_count: int = 0
     """Number of prefixes in `other`."""
+    recreated_bytes_max: int = 0
+    """The most that etcd's keyIndex can hold for the compacted generations of keys that
+    were created again. No record shows which prefixes these keys have."""
     unseen: tuple[str, ...] = ()
     """Fields of `PrefixCounts` that are unavailable. They are 0, whatever the true
     value is."""
@@ -89,6 +92,7 @@ def table_of(
         total=root.counts,
         other=other,
         other_count=len(parts[ROWS_MAX:]),
+        recreated_bytes_max=tally.recreated_bytes_max,
         unseen=tuple(unseen),
         estimated=estimated or {},
     )

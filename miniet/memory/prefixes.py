@@ -61,6 +61,10 @@ class PrefixCounts:
     of a txn is counted."""
     log_bytes: int = 0
     """Total length of the keys and values of the operations in the raft log."""
+    index_array_bytes_min: int = 0
+    index_array_bytes_max: int = 0
+    """Bounds on `Counts.index_array_bytes` in a running etcd, without the compacted
+    generations of re-created keys; 0 if unknown."""
 
     def add(self, other: PrefixCounts) -> None:
         """Add the counts of another prefix."""
@@ -122,6 +126,8 @@ class PrefixTally:
         self.root = PrefixNode(b"")
         """Root of the tree. Its children are the top-level directories, and a node
         `b""` for the keys without directories."""
+        self.recreated_bytes_max = 0
+        """See `PrefixTable.recreated_bytes_max`; the reader of the keys sets it."""
         self._depth = depth
         self._prefixes_max = prefixes_max
         self._rows: dict[bytes, PrefixCounts] = {}

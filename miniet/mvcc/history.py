@@ -1,19 +1,26 @@
 """Read stored changes as events, for watchers that are behind."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from miniet.mvcc.kv import Event, EventType, decode_key_value, encode_deleted
 from miniet.mvcc.ports import ReadTx
 from miniet.mvcc.records import scan_records
 from miniet.mvcc.revision import parse_revision_key, revision_key
 
+type OnRecords = Callable[[list[tuple[bytes, bytes]]], None]
+"""Is called with each batch of (backend key, value) pairs that has been read."""
 
-def stored_events(tx: ReadTx, from_revision: int, to_revision: int) -> Iterator[Event]:
+
+def stored_events(
+    tx: ReadTx, from_revision: int, to_revision: int, readers: list[OnRecords]
+) -> Iterator[Event]:
     """Yield the events in a range of main revisions; see `Store.read_events`."""
     start = revision_key(max(from_revision, 0), 0)
     end = revision_key(max(to_revision + 1, 0), 0)
     for records, _ in scan_records(tx, start, end):
         copies = [(key.tobytes(), value.tobytes()) for key, value in records]
+        for on_records in readers:
+            on_records(copies)
         for record_key, pair in copies:
             yield _event_of(record_key, pair)
 

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable
 from miniet.common.steps import Steps
 from miniet.errors import InvariantError
 from miniet.mvcc.errors import StorePoisonedError
+from miniet.mvcc.history import OnRecords
 from miniet.mvcc.kv import Event
 from miniet.mvcc.ports import Backend, IndexObserver, KeyObserver, LeaseAttacher
 from miniet.mvcc.tree_index import TreeIndex
@@ -27,7 +28,7 @@ class KeySpace:
         runs in steps. It receives the events before their revision is published, and
         returns a function to call right afterwards.
     history_observers: called with the first and last revision to be read, before
-        `Store.read_events` reads them.
+        `Store.read_events` reads them. Each may return a function for the records.
     key_observers: are called for each key that is created or deleted.
     index_observer: is called for each change of the index.
     is_loading: `Store.restore_steps` is running; nothing can be read or written.
@@ -56,7 +57,7 @@ class KeySpace:
         self.lessor = lessor
         self.on_changes: Callable[[int, list[Event]], None] | None = None
         self.prepare_changes: PrepareChanges | None = None
-        self.history_observers: list[Callable[[int, int], None]] = []
+        self.history_observers: list[Callable[[int, int], OnRecords | None]] = []
         self.key_observers: list[KeyObserver] = []
         self.index_observer: IndexObserver | None = None
         self.is_loading = False

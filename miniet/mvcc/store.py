@@ -179,9 +179,9 @@ class Store(KeySpace):
         The oldest change comes first. Changes below the compact revision may be
         missing. Writes may happen while iterating.
         """
-        for observer in self.history_observers:
-            observer(from_revision, to_revision)
-        yield from stored_events(self.batch_tx, from_revision, to_revision)
+        begun = [each(from_revision, to_revision) for each in self.history_observers]
+        readers = [each for each in begun if each is not None]
+        yield from stored_events(self.batch_tx, from_revision, to_revision, readers)
 
     # Compaction
 

@@ -177,6 +177,7 @@ def capture_etcd(
         counts=seen.counts,
         unseen=seen.unseen,
         estimated=seen.estimated,
+        bounds=seen.bounds,
         process=memory,
         go=go,
         health=health,

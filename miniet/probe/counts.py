@@ -21,12 +21,13 @@ from miniet.client.etcd import EtcdClient
 from miniet.common.schema import LEASE_BUCKET
 from miniet.errors import MinietError
 from miniet.memory.components import GoComponent
-from miniet.memory.counts import Counts
+from miniet.memory.counts import Counts, log_bounds
 from miniet.memory.go_memory import GoMemory
+from miniet.memory.go_sizes import allocated_bytes, go_of
 from miniet.memory.process import connection_count
 from miniet.pb import rpc_pb2
+from miniet.probe.bounds import COMPACTED_TOTAL, Bounds, index_bounds, unread_log_bounds
 from miniet.probe.etcd_server import EtcdServer, EtcdView
-from miniet.probe.flags import CATCH_UP
 from miniet.probe.raft_log import LogRule, log_on_disk
 from miniet.probe.traffic import (
     DELETE_TOTAL,
@@ -57,6 +58,8 @@ class SeenCounts:
     """Counts by their names in `Counts`."""
     estimated: dict[str, str] = field(default_factory=dict)
     """Names of the estimated counts, each with the basis of the estimate."""
+    bounds: Bounds = field(default_factory=dict)
+    """See `Capture.bounds`."""
 
     def add(self, found: Mapping[str, int | None], basis: str = "") -> None:
         """Add counts; ignore those that are None.
@@ -104,6 +107,8 @@ def count(
     _add_leases(seen, server, samples=samples, is_bounded=is_bounded)
     _add_connections(seen, server, peer_count)
     _add_log(seen, server, go.bytes_by_component if go else None)
+    if go is None:  # only Go's heap keeps the upper bounds meaningful
+        seen.bounds.clear()
     return seen
 
 
@@ -167,7 +172,7 @@ def _add_index(seen: SeenCounts, server: EtcdView, *, samples: bool) -> None:
     current = seen.values.get("current_revision", 0)
     compacted = seen.values.get("compact_revision", 0)
     if operations >= current - 1:
-        revisions = operations - (get(f"{_MVCC}db_compaction_keys_total") or 0)
+        revisions = operations - (get(COMPACTED_TOTAL) or 0)
     # The last compaction left at most one revision per key; add the revisions since
     # then.
     elif compacted > 0:
@@ -181,6 +186,9 @@ def _add_index(seen: SeenCounts, server: EtcdView, *, samples: bool) -> None:
             "index_revision_count": max(revisions, keys),
         },
         "the key count and the numbers of puts, deletes and compactions since startup",
+    )
+    seen.bounds |= index_bounds(
+        Traffic(server.metrics.sample, seen.counts, server.release)
     )
     if not keys:
         seen.add({"index_key_bytes": 0})
@@ -254,23 +262,31 @@ def _add_log(
         return
     process = server.process if isinstance(server, EtcdServer) else None
     applied, last = server.applied_index, seen.values["raft_last_index"]
-    found = process and log_on_disk(process, rule, applied)
+    traffic = Traffic(server.metrics.sample, seen.counts, server.release)
+    found = process and log_on_disk(process, rule, applied, traffic.applied_count)
+    saves = server.metrics.get("etcd_debugging_snap_save_total_duration_seconds_count")
     if found:
-        start, sizes = found
+        start, sizes = found.start, found.sizes_from(found.start.first_index)
         # Snapshot files record only some log compactions, and not how many entries each
         # kept. So the log's first index is not always exact.
-        is_kept_known = CATCH_UP in server.flags or not rule.release.catch_up_flag
         is_early = applied <= rule.truncation.catchup_entries
         is_dated = is_early or not rule.release.memory_snapshot_count
-        is_exact = not start.snapshot_index or (is_kept_known and is_dated)
+        is_exact = not start.snapshot_index or (rule.knows_catch_up and is_dated)
         basis = "" if is_exact else f"{FROM_WAL}, and {rule.basis}"
-        entries = len(sizes)
-        seen.add({"raft_payload_bytes": sum(sizes)}, basis)
+        entries, go = len(sizes), go_of(server.release.go)
+        data_bytes = allocated_bytes(sizes, go)
+        seen.add(
+            {"raft_payload_bytes": sum(sizes), "raft_data_bytes": data_bytes}, basis
+        )
+        seen.bounds |= log_bounds(
+            found.sizes_from(found.first_index_max), found.sizes, go
+        )
     else:
-        saves = "etcd_debugging_snap_save_total_duration_seconds_count"
-        start = rule.guess(applied, server.metrics.get(saves))
+        start = rule.guess(applied, saves)
         basis = f"the applied raft index, combined with {rule.basis}"
         entries = max(last - start.first_index + 1, 0)
+        is_whole = saves == 0 and not rule.release.memory_snapshot_count
+        seen.bounds |= unread_log_bounds(traffic, is_whole)
     seen.add(
         {
             "raft_first_index": start.first_index,

@@ -30,6 +30,22 @@ class LogStart:
     startup; 0 if there is neither."""
 
 
+@dataclass(frozen=True, slots=True)
+class LogOnDisk:
+    """The entries of a WAL that a running member may hold in memory."""
+
+    start: LogStart
+    """Where the log begins if every snapshot was taken on schedule."""
+    first_index_min: int
+    first_index_max: int
+    sizes: list[int]
+    """The size of each entry's data, from `first_index_min` on."""
+
+    def sizes_from(self, index: int) -> list[int]:
+        """Return the sizes of the entries from `index` on."""
+        return self.sizes[index - self.first_index_min :]
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LogRule:
     """Computes when a server compacts its raft log, from its release and flags."""
@@ -48,6 +64,11 @@ class LogRule:
         """The release's log compaction rule, with the known flags applied."""
         catch_up = int(self.flags.get(CATCH_UP, CATCHUP_ENTRIES))
         return self.release.truncation(self.snapshot_count, catch_up)
+
+    @property
+    def knows_catch_up(self) -> bool:
+        """Whether the number of entries that a truncation keeps is known."""
+        return CATCH_UP in self.flags or not self.release.catch_up_flag
 
     @property
     def basis(self) -> str:
@@ -79,6 +100,22 @@ class LogRule:
             return LogStart(began_at + 1, began_at)
         return LogStart(max(began_at + 1, rule.first_kept(cut)), cut)
 
+    def first_indexes(self, began_at: int, saved: int, applied: int) -> tuple[int, int]:
+        """Return the lowest and the highest index at which the log can begin.
+
+        The arguments are those of `start`. Snapshots in memory leave no record, so the
+        last one may have been anywhere in the last interval.
+        """
+        earliest = latest = saved
+        if every := self.release.memory_snapshot_count:
+            earliest, latest = max(saved, applied - every), applied
+        if not self.knows_catch_up:
+            return began_at + 1, max(began_at + 1, latest)
+        low, high = (
+            self.truncation.first_kept(n) if n else 1 for n in (earliest, latest)
+        )
+        return max(began_at + 1, low), max(began_at + 1, high)
+
     def guess(self, applied: int, snapshots_taken: int | None) -> LogStart:
         """Estimate where the log begins, assuming snapshots were on schedule.
 
@@ -95,10 +132,12 @@ class LogRule:
 
 
 def log_on_disk(
-    process: EtcdProcess, rule: LogRule, applied: int
-) -> tuple[LogStart, list[int]] | None:
+    process: EtcdProcess, rule: LogRule, applied: int, new_count: int
+) -> LogOnDisk | None:
     """Read where the log begins, and the size of each entry, from a process's files.
 
+    Args:
+        new_count: the number of entries since the process started.
     Returns:
         None if the files cannot be read.
     """
@@ -106,15 +145,21 @@ def log_on_disk(
     started_s = exact_start_of(process.pid)
     if wal is None or snap is None or started_s is None:
         return None
-    from miniet.wal.sizes import entry_sizes  # Unix-only
+    from miniet.wal.segment import list_segments  # Unix-only
+    from miniet.wal.sizes import entry_sizes
 
     try:
         snapshots = dict(list_snapshots(snap))
         began_at = max(
             (n for n, at_s in snapshots.items() if at_s < started_s), default=0
         )
-        start = rule.start(began_at, max(snapshots, default=0), applied)
-        return start, entry_sizes(wal, start.first_index - 1)
+        saved = max(snapshots, default=0)
+        start = rule.start(began_at, saved, applied)
+        low, high = rule.first_indexes(began_at, saved, applied)
+        if new_count <= _BATCH_ENTRIES:  # it may still hold all that startup has read
+            low = began_at + 1
+        low = min(max(low, list_segments(wal)[0].first_index + 1), start.first_index)
+        return LogOnDisk(start, low, max(low, high), entry_sizes(wal, low - 1))
     except OSError, MinietError:
         return None
 

@@ -149,6 +149,16 @@ class Traffic:
         created = min(self.key_change_count, 2 * self.counts.put_total, requests)
         return created < _EQUAL_SHARE * (self.counts.current_revision - 1)
 
+    @property
+    def has_all_history(self) -> bool:
+        """Whether the metrics prove that this process made every revision of the store.
+
+        Each revision takes a request. Before etcd 3.5, requests are counted only by the
+        member that receives them.
+        """
+        requests = self.applies(*_KEY_OPERATIONS) or self.calls("Put")
+        return not self.is_restarted and requests >= self.counts.current_revision - 1
+
     @cached_property
     def written_bytes(self) -> int:
         """Bytes of all raft entries since startup; an upper bound for old releases."""

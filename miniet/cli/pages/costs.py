@@ -50,7 +50,7 @@ def component_sheet(capture: Capture, prediction: Prediction | None) -> Sheet:
     )
     scale = Scale.of(_sizes(rows))
     sheet = Sheet(
-        title=f"Heap usage by component, {scale.unit}",
+        title=f"Heap usage by component {_when(capture)}, {scale.unit}",
         columns=(
             Column(name="component", is_text=True),
             Column(name="traced", group="miniet"),
@@ -88,9 +88,10 @@ def process_of_go_sheet(capture: Capture, prediction: Prediction) -> Sheet:
         ),
     ]
     scale = Scale.of(_sizes(rows))
+    when = _when(capture)
     errors = [error_text(measured, band) for _, _, measured, band in rows]
     return Sheet(
-        title=f"Process memory of etcd {prediction.profile}, {scale.unit}",
+        title=f"Process memory of etcd {prediction.profile} {when}, {scale.unit}",
         columns=(
             Column(name="", is_text=True),
             Column(name="traced"),
@@ -104,6 +105,10 @@ def process_of_go_sheet(capture: Capture, prediction: Prediction) -> Sheet:
         ],
         note=" ".join(prediction.notes),
     )
+
+
+def _when(capture: Capture) -> str:
+    return "now" if capture.source is Source.SERVER else "after a restart"
 
 
 def _component_row(

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 
 from miniet.common.units import counted, number, size
-from miniet.memory.capture import Capture
+from miniet.memory.capture import Capture, Source
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.report.sheet import Column, Sheet
@@ -21,7 +21,7 @@ def held_sheet(capture: Capture) -> Sheet:
             kept = counts.payload_bytes(component)
             rows.append((component.label, size(kept) if kept else "-", text))
     return Sheet(
-        title="Contents",
+        title="Contents" + " after a restart" * (capture.source is not Source.SERVER),
         columns=(
             Column(name="component", is_text=True),
             Column(name="payload"),

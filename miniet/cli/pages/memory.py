@@ -8,13 +8,18 @@ from miniet.common.units import counted
 from miniet.diagnosis.doctor.ledger import Ledger, ledger_of
 from miniet.diagnosis.evidence.model import Evidence
 from miniet.diagnosis.pages.ledger import container_blocks, resident_sheet
-from miniet.memory.capture import Capture
+from miniet.memory.capture import Capture, Source
 from miniet.memory.predict.prediction import Prediction
 from miniet.report.document import Block, Document, Facts, Paragraph
 from miniet.report.html.flame import Flame
 from miniet.report.html.flame_pages import flame_page
 from miniet.report.html.page import Page
 from miniet.report.labels import capture_label, field_label, moment
+
+_RUNNING = (
+    "A member is running on these files, but this report shows its raft log and "
+    "keyIndex after a restart. For their size now, pass its endpoint."
+)
 
 
 def capture_page(
@@ -26,9 +31,13 @@ def capture_page(
         ledger: the ledger of all the evidence; by default, built from the capture.
     """
     ledger = ledger or ledger_of(Evidence(capture=capture))
+    is_in_use = (
+        capture.source is Source.DIRECTORY and capture.files and capture.files.is_in_use
+    )
     blocks: list[Block] = [
         Facts(_about(capture)),
         *map(Paragraph, file_notes(capture)),
+        *map(Paragraph, [_RUNNING] if is_in_use else []),
         held_sheet(capture),
         component_sheet(capture, prediction),
         *container_blocks(ledger),

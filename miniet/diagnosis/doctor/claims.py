@@ -33,11 +33,11 @@ from miniet.diagnosis.doctor.thresholds import (
 from miniet.memory.components import COUNTERPARTS, GoComponent
 from miniet.memory.estimate import estimated_bytes
 from miniet.memory.go_numbers import go_integer
-from miniet.memory.go_sizes import ALLOCATION_FACTOR
+from miniet.memory.go_sizes import ALLOCATION_FACTOR, mixed_bytes
 from miniet.memory.parts import Entry, Method, Part
 from miniet.memory.predict import calibration as fitted
 from miniet.memory.predict.history import History
-from miniet.memory.predict.live_heap import live_heap
+from miniet.memory.predict.live_heap import live_heap, structure_bytes
 from miniet.probe.metrics import STARTED
 from miniet.releases import TOKEN_TTL_S
 
@@ -176,8 +176,13 @@ def _claims(facts: Facts) -> Iterator[Entry]:
     counts = facts.counts
     model = _python_model(facts) if facts.is_miniet else _go_model(facts)
     method = Method.ESTIMATED if facts.is_miniet else Method.COUNTED
+    # What compactions have left in etcd's keyIndex shows only in a heap profile.
+    is_cut = counts.compact_revision > 0 and not facts.is_miniet
     for component, basis in (
-        (GoComponent.MVCC, "key and revision counts"),
+        (
+            GoComponent.MVCC,
+            "size after a restart" if is_cut else "key and revision counts",
+        ),
         (GoComponent.LEASE, "lease count"),
         (GoComponent.WATCH, "watcher and stream counts"),
         (GoComponent.CONNECTIONS, "connection count"),
@@ -253,7 +258,8 @@ def _raft_log(facts: Facts) -> Entry:
     if facts.is_log_read and facts.is_miniet:
         size = _python_model(facts)[GoComponent.RAFT]
         return Entry(Part.RAFT_LOG, size, Method.COUNTED, "entry sizes")
-    method, basis = Method.MEASURED, "WAL"
+    # Files show the log after a restart, which is not a measurement of any process.
+    method, basis = Method.MEASURED if facts.is_running else Method.COUNTED, "WAL"
     if not facts.is_log_read:
         method, basis = Method.ESTIMATED, "mean entry size"
         if facts.evidence.metrics:
@@ -261,7 +267,15 @@ def _raft_log(facts: Facts) -> Entry:
             replayed = max(0, count - facts.applied_count) * facts.mean_record_bytes
             payload += min(replayed, facts.counts.backend_in_use_bytes, _GUESS_BYTES)
         payload = min(payload, count * facts.request_bytes_max)
-    return Entry(Part.RAFT_LOG, facts.log_heap_bytes(payload, count), method, basis)
+    data_bytes = facts.is_log_read * facts.counts.raft_data_bytes
+    counts = replace(
+        facts.counts,
+        raft_entry_count=count,
+        raft_payload_bytes=payload,
+        raft_data_bytes=data_bytes or mixed_bytes(payload, count),
+    )
+    size = structure_bytes(GoComponent.RAFT, counts, facts.profile).likely
+    return Entry(Part.RAFT_LOG, size, method, basis)
 
 
 def _backlog(facts: Facts) -> Entry:

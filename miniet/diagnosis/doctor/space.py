@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from enum import Enum, auto
 from functools import cached_property
 
-from miniet.common.units import counted, rough_size, size
+from miniet.common.units import counted, size
 from miniet.diagnosis.doctor import remedies
 from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.finding import Step, by_hand, run
@@ -323,23 +323,23 @@ def steps_without_sizes(case: Case, clear: Sequence[Step]) -> list[Step]:
 def largest_live_prefixes(case: Case) -> str:
     """Return a sentence on the prefixes that hold the most live data.
 
-    It is empty without a key scan, or if live keys are a small part of the backend.
+    It is empty unless all keys were read, or if live keys are little of the backend.
     """
     keys = case.evidence.keys
-    if keys is None or not keys.live_bytes:
+    if keys is None or not (keys.live_bytes and keys.ranked_prefixes):
         return ""
     least = _MINOR_SHARE * case.facts.counts.backend_in_use_bytes
-    if keys.is_complete and case.facts.read_live_bytes < least:
+    if case.facts.read_live_bytes < least:
         return ""
     names: list[str] = []
-    for row in sorted(keys.prefixes.rows, key=_live_bytes, reverse=True)[:NAMES_SHOWN]:
+    for row in sorted(keys.ranked_prefixes, key=_live_bytes, reverse=True)[
+        :NAMES_SHOWN
+    ]:
         live = _live_bytes(row)
         if not names or live >= _MINOR_SHARE * keys.live_bytes:
-            held = size(live) if keys.is_exact else f"about {rough_size(live)}"
             count = counted(row.counts.key_count, "key")
-            names.append(f"{row.prefix} ({count}, {held})")
-    scope = "" if keys.is_complete else " that were scanned"
-    return f"Largest prefixes of the live keys{scope}: {', '.join(names)}."
+            names.append(f"{row.prefix} ({count}, {size(live)})")
+    return f"Largest prefixes of the live keys: {', '.join(names)}."
 
 
 def _live_bytes(row: PrefixRow) -> int:

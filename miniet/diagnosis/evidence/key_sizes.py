@@ -94,10 +94,16 @@ class _Records:
 
 
 class KeyTally(PrefixTally):
-    """A tally by prefix that also tracks the largest and most rewritten keys."""
+    """A tally by prefix that also tracks the largest and most rewritten keys.
 
-    def __init__(self, depth: int = DEPTH_MAX) -> None:
+    Args:
+        uses_versions: if false, only the stored old revisions count as rewrites, and
+            not the compacted ones that a key's version shows.
+    """
+
+    def __init__(self, depth: int = DEPTH_MAX, *, uses_versions: bool = True) -> None:
         super().__init__(depth)
+        self._uses_versions = uses_versions
         self._largest: list[tuple[int, bytes]] = []
         self._live, self._old = _Records(), _Records()
         self._history = Totals()
@@ -110,7 +116,7 @@ class KeyTally(PrefixTally):
         key = key[:_KEY_BYTES_MAX]
         push = heapq.heappush if len(self._largest) < TOP_COUNT else heapq.heappushpop
         push(self._largest, (value_bytes, key))
-        if version > 1:
+        if version > 1 and self._uses_versions:
             size = (version - 1) * (len(key) + value_bytes)
             self._rewritten.add(key, size, version - 1)
 
@@ -137,7 +143,10 @@ class KeyTally(PrefixTally):
         # Only a scan of the backend file counts old revisions exactly; a scan through
         # the API estimates them.
         is_file = has_history and not estimated
-        hot = self._rewritten if self._rewritten.rows else self._history
+        is_counted = is_file and self._history.rows
+        hot = (
+            self._history if is_counted or not self._rewritten.rows else self._rewritten
+        )
         return KeyFacts(
             live_bytes=table.total.key_bytes + table.total.value_bytes,
             history_bytes=table.total.old_revision_bytes if has_history else None,

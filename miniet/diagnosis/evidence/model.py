@@ -13,7 +13,7 @@ from typing import Any, Self
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
 from miniet.memory.health import Alarm, RevisionSample
-from miniet.memory.prefix_table import PrefixTable
+from miniet.memory.prefix_table import PrefixRow, PrefixTable
 from miniet.memory.records import Format
 from miniet.probe.flags import Form
 from miniet.probe.heap_profile import HeapProfile
@@ -362,8 +362,8 @@ class KeyFacts:
     live_bytes: int
     history_bytes: int | None
     is_exact: bool
-    """True if counted from the backend file. Through the API, value sizes are sampled,
-    history is estimated from versions, and deleted keys are invisible."""
+    """True if counted from the backend file. Through the API, history is estimated
+    from versions, and deleted keys are invisible."""
     is_complete: bool
     """False if the scan ran out of budget, so that the totals cover only some keys."""
     prefixes: PrefixTable
@@ -383,6 +383,12 @@ class KeyFacts:
         """
         live = self.live_records
         return self.is_complete and live is not None and live.batch_bytes is not None
+
+    @property
+    def ranked_prefixes(self) -> tuple[PrefixRow, ...]:
+        """The prefixes, largest first; none unless every value was read."""
+        is_whole = self.is_complete and "value_bytes" not in self.prefixes.estimated
+        return self.prefixes.rows if is_whole else ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

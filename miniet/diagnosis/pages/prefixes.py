@@ -6,14 +6,23 @@ from dataclasses import replace
 from miniet.common.units import counted, number, size
 from miniet.diagnosis.doctor.thresholds import FLOOR_BYTES
 from miniet.diagnosis.evidence.model import KeyFacts, KeySize
-from miniet.memory.components import Component
+from miniet.memory.capture import Capture, Source
+from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
-from miniet.memory.predict import GoModel, profile_of
+from miniet.memory.predict import Band, Profile, predict_capture, profile_of
+from miniet.memory.predict.live_heap import bounded_bytes
 from miniet.memory.prefix_table import KUBERNETES, PrefixRow, PrefixTable
 from miniet.memory.prefixes import PrefixCounts
 from miniet.report.document import Block, Document, Paragraph
 from miniet.report.sheet import Column, Scale, Sheet
 
+type _Line = tuple[str, PrefixCounts]
+
+_RECREATED = "re-created keys"
+_RECREATED_NOTE = (
+    f"{_RECREATED}: a key that is deleted and put again can keep its compacted "
+    "generations in the keyIndex, but not in the backend."
+)
 _ROWS_MAX = 20
 _KEYS_MAX = 5
 _ROW_SHARE = 0.002
@@ -64,30 +73,29 @@ _VALUES = "Delete keys that are no longer needed, and attach temporary ones to a
 
 def keys_page(
     table: PrefixTable,
-    *,
+    capture: Capture,
     title: str,
-    profile: str,
+    *,
     notes: Sequence[str] = (),
     keys: KeyFacts | None = None,
 ) -> Document:
     """Return a page that names the largest prefixes: in words, then as a table.
 
     Args:
-        profile: the etcd release to predict the index's memory for; see `profile_of`.
+        capture: of the server or the files that have these keys.
         notes: sentences on how the table was read.
         keys: the largest and the most rewritten keys, to list below the table.
     """
     blocks: list[Block] = [Paragraph(" ".join(filter(None, _verdict(table))))]
     if table.rows:
-        blocks.append(_sheet(table, profile))
+        blocks.append(_sheet(table, capture))
     if keys is not None:
-        sampled = "" if keys.is_exact else " among the sampled values"
         blocks.append(
             _key_sheet(
                 "Most rewritten keys, by bytes written", keys.hottest, "mean value"
             )
         )
-        blocks.append(_key_sheet(f"Largest keys{sampled}", keys.largest, "value"))
+        blocks.append(_key_sheet("Largest keys", keys.largest, "value"))
     blocks += map(Paragraph, [*_doubts(table), *notes])
     return Document(title, blocks)
 
@@ -138,7 +146,7 @@ def _kinds(counts: PrefixCounts) -> str:
     kinds = {
         "of live data": _live_bytes(counts),
         "of history": counts.old_revision_bytes,
-        "in the raft log": counts.log_bytes,
+        "in the raft log after a restart": counts.log_bytes,
     }
     return ", ".join(f"{size(held)} {kind}" for kind, held in kinds.items() if held)
 
@@ -167,12 +175,12 @@ def _root(prefixes: Iterable[str]) -> str:
     return next((root for root in roots if all(p.startswith(root) for p in every)), "")
 
 
-def _sheet(table: PrefixTable, profile: str) -> Sheet:
+def _sheet(table: PrefixTable, capture: Capture) -> Sheet:
     """Return a table: the large prefixes, the sum of all others, and the total."""
     root, lines = _lines(table)
     sees_log = "log_bytes" not in table.unseen
-    index = [_index_bytes(counts, profile) for _, counts in lines]
-    scale = Scale.of([*index, table.total.payload_bytes])
+    lines, index = _with_index(lines, table, capture)
+    scale = Scale.of([index[-1].low, table.total.payload_bytes])
     sheet = Sheet(
         title="",
         columns=(
@@ -192,7 +200,7 @@ def _sheet(table: PrefixTable, profile: str) -> Sheet:
                 scale.cell(_live_bytes(counts)),
                 scale.cell(counts.old_revision_bytes),
                 scale.cell(counts.log_bytes if sees_log else None),
-                scale.estimate(held),
+                _range_text(scale, held),
             )
             for (prefix, counts), held in zip(lines, index, strict=True)
         ],
@@ -202,15 +210,17 @@ def _sheet(table: PrefixTable, profile: str) -> Sheet:
         "leased": "keys attached to a lease",
         "live": "current key-value pairs in the backend",
         "history": "old revisions not yet compacted",
-        "raft log": "recent writes kept in memory",
-        "keyIndex": f"its predicted size in the memory of etcd {profile}",
+        "raft log": "the writes that are in the raft log after a restart",
+        "keyIndex": f"its size in etcd {capture.profile}, from the size after a "
+        "restart to the most that it can have now",
     }
     shown = (column.name for column in sheet.without_empty_columns().columns)
     notes = (f"{name}: {meanings[name]}." for name in shown if name in meanings)
-    return replace(sheet, note=" ".join(notes))
+    recreated = [_RECREATED_NOTE] * any(label == _RECREATED for label, _ in lines)
+    return replace(sheet, note=" ".join([*notes, *recreated]))
 
 
-def _lines(table: PrefixTable) -> tuple[str, list[tuple[str, PrefixCounts]]]:
+def _lines(table: PrefixTable) -> tuple[str, list[_Line]]:
     """Return the common root, and a label and counts for each row of the table."""
     least = _ROW_SHARE * table.total.payload_bytes
     large = [row for row in table.rows if row.counts.payload_bytes >= least]
@@ -230,18 +240,48 @@ def _live_bytes(counts: PrefixCounts) -> int:
     return counts.key_bytes + counts.value_bytes
 
 
-def _index_bytes(counts: PrefixCounts, profile: str) -> int:
-    """Return the predicted memory of etcd's index for the counted keys."""
+def _with_index(
+    lines: list[_Line], table: PrefixTable, capture: Capture
+) -> tuple[list[_Line], list[Band]]:
+    """Return the table's lines, and the range of the keyIndex for each.
+
+    A line is added for the compacted generations of re-created keys, if there can be
+    any. They belong to no known prefix.
+    """
+    profile = profile_of(capture.profile)
+    total = _index_range(table.total, profile)
+    spare = total.high - total.low + table.recreated_bytes_max
+    if capture.source is Source.SERVER and (capture.bounds or capture.past):
+        # A running server's heap, or miniet's own bookkeeping, may allow less.
+        most = predict_capture(capture).components[GoComponent.MVCC].high
+        spare = min(spare, max(most - total.low, 0))
+    bands = [_index_range(counts, profile) for _, counts in lines]
+    bands = [band.within(0, band.low + spare) for band in bands]
+    recreated = min(table.recreated_bytes_max, spare)
+    if not (total.high and recreated > _ROW_SHARE * total.high):
+        return lines, bands
+    count = max(len(lines) - 1, 1)  # without the total
+    added = [(_RECREATED, PrefixCounts()), ("total", table.total)]
+    total = replace(total, high=total.low + spare)
+    return lines[:count] + added, [*bands[:count], Band(0, 0, recreated), total]
+
+
+def _index_range(counts: PrefixCounts, profile: Profile) -> Band:
+    """Return the range of etcd's keyIndex for some keys; all 0 if it is unknown."""
     keys = counts.key_count + counts.deleted_key_count
-    prediction = GoModel(profile_of(profile)).step(
-        Counts(
-            index_key_count=keys,
-            index_key_bytes=counts.key_bytes + counts.deleted_key_bytes,
-            index_generation_count=keys + counts.deleted_key_count,
-            index_revision_count=counts.key_count + counts.old_revision_count,
-        )
+    known = Counts(
+        index_key_count=keys if counts.index_array_bytes_max else 0,
+        index_key_bytes=counts.key_bytes + counts.deleted_key_bytes,
     )
-    return prediction.components[Component.MVCC].likely
+    arrays = counts.index_array_bytes_min, counts.index_array_bytes_max
+    return bounded_bytes(
+        GoComponent.MVCC, known, {"index_array_bytes": arrays}, profile
+    )
+
+
+def _range_text(scale: Scale, band: Band) -> str:
+    ends = (scale.estimate(band.low), scale.estimate(band.high))
+    return "-".join(dict.fromkeys(ends))
 
 
 def _doubts(table: PrefixTable) -> Iterator[str]:

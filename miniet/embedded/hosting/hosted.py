@@ -87,11 +87,6 @@ class HostedServer(AsyncServer):
     def is_up(self) -> bool:
         return self.is_running
 
-    def had_clients(self) -> bool:
-        """Return whether any client has connected since the startup."""
-        self._check_running()
-        return self._grpc.clients.has_admitted
-
     def is_tracing(self) -> bool:
         """Return whether tracemalloc is on in the server's process."""
         return tracemalloc.is_tracing()

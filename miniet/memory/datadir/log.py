@@ -11,8 +11,10 @@ from miniet.errors import DataError, RequestError
 from miniet.memory.datadir.place import Place
 from miniet.memory.datadir.visitor import Visitor
 from miniet.memory.files import Damage
+from miniet.memory.go_sizes import allocated_bytes, go_of
 from miniet.memory.prefixes import PrefixTally
 from miniet.raft.messages import Entry, EntryType
+from miniet.releases import Release
 from miniet.wal import (
     SnapshotDamagedError,
     SnapshotFiles,
@@ -42,6 +44,8 @@ class LogCounts:
     commit_index: int = 0
     entry_count: int = 0
     payload_bytes: int = 0
+    data_bytes: int = 0
+    """Bytes that Go allocates for the payloads."""
     unapplied_count: int = 0
     """Number of entries that write keys and are not yet applied to the backend."""
     is_partial: bool = False
@@ -66,6 +70,7 @@ class LogCounter:
     def __init__(
         self,
         place: Place,
+        release: Release,
         applied_index: int,
         tally: PrefixTally | None,
         on_read: Callable[[int], None],
@@ -73,7 +78,7 @@ class LogCounter:
     ) -> None:
         self._visitor = visitor
         self.counts = LogCounts()
-        self._place = place
+        self._place, self._go = place, go_of(release.go)
         assert place.log is not None
         self._directory = place.log
         self._applied_index = applied_index
@@ -166,7 +171,9 @@ class LogCounter:
 
     def _take(self, entries: Sequence[Entry]) -> None:
         counts = self.counts
-        size = sum(len(entry.data) for entry in entries)
+        sizes = [len(entry.data) for entry in entries]
+        size = sum(sizes)
+        counts.data_bytes += allocated_bytes(sizes, self._go)
         counts.entry_count += len(entries)
         counts.payload_bytes += size
         self._on_read(size)

@@ -55,8 +55,11 @@ def _from(*components: str) -> frozenset[str]:
 
 _HEAD_BYTES: Final = 128 * 1024
 _OF_CLIENTS: Final = _from("watch", "requests") | {"connection_count"}
-_OF_LOG: Final = _from("raft", "wal")
-_OF_BACKEND: Final = _from("store", "lease", "backend")
+_OF_LOG: Final = _from("raft", "wal") | {"raft_data_bytes"}
+_OF_BACKEND: Final = _from("store", "lease", "backend") | {"index_array_bytes"}
+_SPARE_SHARE: Final = 0.3
+"""Where the length of a key's array is unknown, its likely size is this far from the
+lower to the upper bound. An array is seldom full, and seldom has just doubled."""
 
 
 def read(
@@ -113,6 +116,7 @@ def read(
                 counts=_counts(reading),
                 unseen=tuple(sorted(_unseen(reading.log))),
                 estimated=_estimated(reading),
+                bounds={"index_array_bytes": _array_bounds(reading.keys)},
                 health=reading.health,
                 files=files,
             )
@@ -125,7 +129,7 @@ def read_without_database(place: Place, error: BackendDamagedError) -> Capture:
 
     `error` is the error that `read` raised. The capture lists it as damage.
     """
-    log = LogCounter(place, 0, None, lambda _: None).read()
+    log = LogCounter(place, release_of(ARTICLE_RELEASE), 0, None, lambda _: None).read()
     damage = _damage(place, error)
     return Capture(
         label="",
@@ -236,18 +240,19 @@ def _read_files(
     file.check_free_list()
     meta = dict(file.pairs(META_BUCKET))
     release = read_release(file, meta)
+    rules = release_of(release or ARTICLE_RELEASE)
     log = None
     applied_index = int.from_bytes(meta.get(CONSISTENT_INDEX_KEY, b""), "big")
     if place.log is not None:
-        log = LogCounter(place, applied_index, tally, progress.add, visitor).read()
+        log = LogCounter(
+            place, rules, applied_index, tally, progress.add, visitor
+        ).read()
         progress.reach(place.log_bytes())
     leases, lease_count = lease_set(_lease_ids(file, visitor))
     finished = _mark(file, meta, FINISHED_COMPACT_KEY)
     counter = RevisionCounter(
         finished,
-        keeps_deletes=release_of(
-            release or ARTICLE_RELEASE
-        ).keeps_deletes_at_compaction,
+        release=rules,
         leases=leases,
         tally=tally,
         visitor=visitor,
@@ -273,7 +278,7 @@ def _read_files(
         release=release,
         health=health,
         log=log,
-        keys=counter.counts,
+        keys=counter.finish(),
         lease_count=lease_count,
         applied_index=applied_index,
         finished=finished,
@@ -315,15 +320,21 @@ def _log_counts(log: LogCounts | None) -> Counts:
     return Counts(
         raft_entry_count=log.entry_count,
         raft_payload_bytes=log.payload_bytes,
+        raft_data_bytes=log.data_bytes,
         raft_first_index=log.snapshot_index + 1,
         raft_last_index=log.last_index,
         raft_snapshot_index=log.snapshot_index,
     )
 
 
+def _array_bounds(keys: KeyCounts) -> tuple[int, int]:
+    return keys.array_bytes_min, keys.restarted_array_bytes_max
+
+
 def _counts(reading: _Reading) -> Counts:
     keys, file = reading.keys, reading.file
     compacted = max(reading.finished, reading.scheduled)
+    least, most = _array_bounds(keys)
     return replace(
         _log_counts(reading.log),
         key_count=keys.key_count,
@@ -331,6 +342,7 @@ def _counts(reading: _Reading) -> Counts:
         index_key_bytes=keys.index_key_bytes,
         index_generation_count=keys.index_generation_count,
         index_revision_count=keys.index_revision_count,
+        index_array_bytes=round(least + _SPARE_SHARE * (most - least)),
         # A compaction may have deleted the newest record, but the current revision
         # never decreases.
         current_revision=max(keys.newest_revision, compacted),
@@ -398,6 +410,7 @@ def _files(reading: _Reading, path: str, progress: Progress) -> Files:
         path=path,
         store=file.format,
         disk_bytes=file.disk_bytes,
+        running_array_bytes_max=reading.keys.running_array_bytes_max,
         damages=damages,
         data_dir=place.data_dir,
         has_checksum=has_checksum(file.disk_bytes) if is_snapshot else None,

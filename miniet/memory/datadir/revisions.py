@@ -11,17 +11,22 @@ from dataclasses import dataclass
 from typing import Final
 
 from miniet.common.protowire import read_varint
+from miniet.memory.array_bounds import TOMBSTONE, ArrayBounds
 from miniet.memory.datadir.key_set import KeySet
 from miniet.memory.datadir.visitor import Visitor
-from miniet.memory.prefixes import PrefixTally
+from miniet.memory.etcd_sizes import GENERATION_BYTES
+from miniet.memory.go_sizes import go_of
+from miniet.memory.prefixes import PrefixCounts, PrefixTally
 from miniet.mvcc.revision import parse_revision_key
+from miniet.releases import Release
 
 _KEY_TAG: Final = 0x0A
 _TOMBSTONE_KEY_BYTES: Final = 18
 _MAIN_BYTES: Final = 8
+_SUB: Final = slice(_MAIN_BYTES + 1, None)
 
 _AFTER_KEY: Final = re.compile(
-    rb"\x10NUMBER\x18NUMBER\x20NUMBER(?:\x2a(NUMBER))?".replace(
+    rb"\x10(NUMBER)\x18NUMBER\x20(NUMBER)(?:\x2a(NUMBER))?".replace(
         b"NUMBER", rb"[\x80-\xff]*[\x00-\x7f]"
     )
 )
@@ -39,6 +44,10 @@ class KeyCounts:
     index_key_bytes: int = 0
     index_generation_count: int = 0
     index_revision_count: int = 0
+    array_bytes_min: int = 0
+    restarted_array_bytes_max: int = 0
+    running_array_bytes_max: int = 0
+    """These three bound `Counts.index_array_bytes`; see `ArrayBounds`."""
     newest_revision: int = 1
     keyed_lease_count: int = 0
     attached_key_count: int = 0
@@ -52,7 +61,7 @@ class RevisionCounter:
         compacted: revision of the last finished compaction; -1 if there is none. A key
             that was deleted at or before this revision may have only its tombstone
             left.
-        keeps_deletes: whether startup adds such tombstones to the index.
+        release: has the rule for whether startup adds such tombstones to the index.
         leases: IDs of the existing leases, 8 bytes each.
     """
 
@@ -60,7 +69,7 @@ class RevisionCounter:
         self,
         compacted: int,
         *,
-        keeps_deletes: bool,
+        release: Release,
         leases: KeySet,
         tally: PrefixTally | None,
         visitor: Visitor | None = None,
@@ -68,7 +77,10 @@ class RevisionCounter:
         self._visitor = visitor
         self.counts = KeyCounts()
         self._compacted = compacted
-        self._keeps_deletes = keeps_deletes
+        self._keeps_deletes = release.keeps_deletes_at_compaction
+        self._arrays = ArrayBounds(go_of(release.go), compacted)
+        self._deleted_keys = KeySet()
+        self._last_put_sub = b""
         self._leases = leases
         self._tally = tally
         self._keys = KeySet()
@@ -91,7 +103,7 @@ class RevisionCounter:
         found = _AFTER_KEY.match(record, end)
         if found is None:
             raise ValueError("the database record is not a key-value pair")
-        value_bytes = 0 if found[1] is None else read_varint(found[1], 0)[0]
+        value_bytes = 0 if found[3] is None else read_varint(found[3], 0)[0]
         value_end = found.end() + value_bytes
         if value_end > len(record):
             raise ValueError("the key-value record is truncated inside its value")
@@ -108,15 +120,19 @@ class RevisionCounter:
             is_leased = self._attach(name, record, value_end)
         if self._visitor is not None:
             self._visitor.record(revision, record, name, is_newest)
-        if self._tally is None:
+        created, version = read_varint(found[1], 0)[0], read_varint(found[2], 0)[0]
+        is_deleted = not is_newest and name in self._deleted_keys
+        shares = self._arrays.of_put(created, _main(revision), version, is_deleted)
+        self._last_put_sub = max(self._last_put_sub, revision[_SUB])
+        row = self._add_arrays(name, shares, is_newest)
+        if self._tally is None or row is None:
             return
-        row = self._tally.row(name)
         if is_newest:
             row.key_count += 1
             row.key_bytes += len(name)
             row.value_bytes += value_bytes
             row.leased_key_count += is_leased
-            self._tally.note_value(name, value_bytes)
+            self._tally.note_value(name, value_bytes, version)
         else:
             self._tally.note_history(name, value_bytes)
             row.old_revision_count += 1
@@ -138,13 +154,38 @@ class RevisionCounter:
         is_newest = self._keys.add(name)
         if is_newest:
             self._add_index_key(name)
-        if self._tally is not None:
-            row = self._tally.row(name)
+        self._deleted_keys.add(name)
+        if row := self._add_arrays(name, TOMBSTONE, is_newest):
             row.deleted_key_count += is_newest
             row.deleted_key_bytes += is_newest * len(name)
             row.old_revision_count += 1
             row.old_revision_bytes += len(name)
         return is_newest
+
+    def _add_arrays(
+        self, name: bytes, shares: tuple[int, int, int], is_new_key: bool
+    ) -> PrefixCounts | None:
+        """Add a record's share of the keyIndex's arrays; return its prefix's row."""
+        counts, first_bytes = self.counts, is_new_key * GENERATION_BYTES
+        least, restarted, running = shares
+        counts.array_bytes_min += first_bytes + least
+        counts.restarted_array_bytes_max += first_bytes + restarted
+        counts.running_array_bytes_max += first_bytes + running
+        if self._tally is None:
+            return None
+        row = self._tally.row(name)
+        row.index_array_bytes_min += first_bytes + least
+        row.index_array_bytes_max += first_bytes + running
+        return row
+
+    def finish(self) -> KeyCounts:
+        """Add what no single record shows, and return the counts."""
+        txn_puts_max = int.from_bytes(self._last_put_sub, "big") + 1
+        recreated_bytes = self._arrays.recreated_bytes_max(txn_puts_max)
+        self.counts.running_array_bytes_max += recreated_bytes
+        if self._tally is not None:
+            self._tally.recreated_bytes_max = recreated_bytes
+        return self.counts
 
     def _add_index_key(self, name: bytes) -> None:
         counts = self.counts

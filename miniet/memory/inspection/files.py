@@ -42,8 +42,8 @@ def inspect_files(
 ) -> Inspection:
     """Inspect what a member would hold in memory after starting from these files.
 
-    If etcd is running on the files, the inspection shows the raft log that it holds
-    now.
+    If etcd is running on the files, the inspection gives ranges for the raft log and
+    the keyIndex that it holds now.
 
     The arguments and errors are those of `miniet.memory.datadir.read`. Memory usage is
     that of `read`, plus a small record per lease.
@@ -197,7 +197,7 @@ class _FileScan:
 
     def use_running_log(self, capture: Capture, place: Place) -> Capture:
         """Read the running member's raft log; return `capture` updated to match."""
-        if place.log is None or capture.health is None:
+        if place.log is None or capture.health is None or capture.files is None:
             return capture
         log = _WalScan(self._selection)
         running = read_running_log(
@@ -206,7 +206,7 @@ class _FileScan:
             # Pass the commit index as the applied index, because the applied index in
             # the database file lags by up to 100 ms.
             self._commit_index,
-            release_of(capture.profile).truncation(),
+            release_of(capture.profile),
             log.add,
         )
         self._log, self._running = log, running
@@ -214,10 +214,13 @@ class _FileScan:
             capture.counts,
             raft_entry_count=running.last_index - running.first_index + 1,
             raft_payload_bytes=running.payload_bytes,
+            raft_data_bytes=running.data_bytes,
             raft_first_index=running.first_index,
             raft_last_index=running.last_index,
         )
-        return replace(capture, counts=counts)
+        least, _ = capture.bounds["index_array_bytes"]
+        arrays = {"index_array_bytes": (least, capture.files.running_array_bytes_max)}
+        return replace(capture, counts=counts, bounds={**running.bounds, **arrays})
 
     def findings(self, capture: Capture) -> Findings:
         """Return the collected items; `capture` is the result of `read`."""
@@ -293,19 +296,22 @@ def _notes(
         entries = counted(capture.files.replay_entry_count or 0, "entry", "entries")
         loaded = size(capture.files.replay_bytes or 0)
         yield (
-            "etcd is running on these files. The raft log is what it holds with "
-            f"the default flags; a restart would load {entries} ({loaded}). Other "
-            "memory is as after a startup."
+            "etcd is running on these files. The raft log and the keyIndex show what "
+            "it holds now; other memory is as after a restart. With the default flags, "
+            f"the raft log has the entries above ({size(running.payload_bytes)}). A "
+            f"restart would load {entries} ({loaded})."
         )
         if running.purged_count:
             yield (
                 f"It holds up to {number(running.purged_count)} older entries too. "
-                "They are no longer in the WAL, and are not counted."
+                "They are no longer in the WAL, so only the range counts them."
             )
         return
     if capture.files.is_in_use:
         yield "A member is running on these files. Its raft log may be longer."
-    note = f"Memory is what etcd {capture.profile} or miniet would hold after startup."
+    note = (
+        f"Memory is what etcd {capture.profile} or miniet would hold after a restart."
+    )
     if has_log:
         note += (
             " The raft log has the entries since the last raft snapshot, and its "

@@ -15,6 +15,8 @@ _STAGES: Final = {
     "committed": "committed, not applied",
     "applied": "",
 }
+_NARROW, _NARROW_BYTES = 1.15, 16 << 10
+"""A range is printed if its high end exceeds its low end by this factor and size."""
 
 
 @lay_out.register(model.Inspection)
@@ -53,7 +55,16 @@ def _heading(inspection: model.Inspection) -> str:
 
 
 def _sizes(both: model.Size) -> tuple[str, str]:
-    return rough_size(both.miniet_bytes), rough_size(both.etcd_bytes)
+    in_etcd = "a range" if _etcd_range(both) else rough_size(both.etcd_bytes)
+    return rough_size(both.miniet_bytes), in_etcd
+
+
+def _etcd_range(both: model.Size) -> list[str]:
+    """Return a line with etcd's range; none if one figure describes it well enough."""
+    low, high = both.etcd_bytes_min, both.etcd_bytes_max
+    if low is None or high is None or high <= _NARROW * low + _NARROW_BYTES:
+        return []
+    return [f"memory in etcd: {rough_size(low)} to {rough_size(high)}"]
 
 
 def _omitted(count: int, noun: str, plural: str = "") -> str:
@@ -71,6 +82,7 @@ def raft_log_section(log: model.RaftLog | None) -> Section:
         f"{number(log.unstable_count) if log.unstable_count else 'none'} unstable",
         _sizes(log.size),
         [
+            *_etcd_range(log.size),
             f"entries: first {log.first_index}, "
             f"committed {log.commit_index}, applied {log.applied_index}",
             f"raft snapshot: {log.snapshot_index or 'none'}, "
@@ -141,6 +153,7 @@ def index_section(index: model.Index) -> Section:
         Structure.INDEX.label,
         f"{keys}, {counted(index.revision_count, 'revision')}",
         _sizes(index.size),
+        _etcd_range(index.size),
         rows=[(each.key, _generations(each)) for each in index.keys],
         columns="kw",
         omitted=_omitted(index.omitted_count, "more key"),

@@ -43,6 +43,10 @@ class Size:
     """miniet's usage, estimated from item counts without tracemalloc."""
     etcd_bytes: int
     """The predicted usage of a real etcd with the same contents."""
+    etcd_bytes_min: int | None = None
+    etcd_bytes_max: int | None = None
+    """The range of etcd's usage, for a structure whose size its files do not determine;
+    otherwise None."""
 
 
 # ---- raft log

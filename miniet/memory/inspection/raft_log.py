@@ -18,8 +18,8 @@ from miniet.memory.inspection.model import LogEntry, Stage, Write
 from miniet.memory.inspection.selection import Selection
 from miniet.raft import Entry, EntryType
 
-_PUT_TAG: Final = bytes([requests.RequestKind.PUT << 3 | 2])
-_TXN_TAG: Final = bytes([requests.RequestKind.TXN << 3 | 2])
+PUT_TAG: Final = bytes([requests.RequestKind.PUT << 3 | 2])
+TXN_TAG: Final = bytes([requests.RequestKind.TXN << 3 | 2])
 _KEY_FIELD, _VALUE_FIELD, _LEASE_FIELD = 1, 2, 3
 
 _KINDS: Final[dict[type, str]] = {
@@ -74,7 +74,7 @@ class LogScan:
         # Skip a txn whose bytes do not contain the selected key, because searching is
         # far faster than decoding. This misses txns that delete the key only as part of
         # a range.
-        if selection.key and data.startswith(_TXN_TAG) and selection.key not in data:
+        if selection.key and data.startswith(TXN_TAG) and selection.key not in data:
             return cost(1, len(data))
         kind, detail, writes = _read(entry)
         selected = [each for each in writes if selection.overlaps(each[0], each[1])]
@@ -140,7 +140,7 @@ def _read(entry: Entry) -> tuple[str, str, list[_Write]]:
     if not entry.data:
         return "new leader", "", []
     try:
-        if entry.data.startswith(_PUT_TAG):  # read without copying the value
+        if entry.data.startswith(PUT_TAG):  # read without copying the value
             return _read_put(entry.data)
         request = decode(entry.data)[1]
     except ValueError, RequestError:

@@ -3,9 +3,12 @@
 Startup loads only the entries after the newest snapshot on disk. A member that has kept
 running also holds the catch-up entries before that snapshot. Since etcd 3.6, it has
 also dropped some later entries that startup would load.
+
+The files do not record how many catch-up entries the member keeps. So the entries are
+read as with the default number, and bounds cover every number that the WAL allows.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -14,8 +17,11 @@ from typing import Final
 from miniet.engine.request_codec import decode
 from miniet.engine.requests import MemberAttributesSetRequest
 from miniet.errors import RequestError
+from miniet.memory.counts import log_bounds
+from miniet.memory.go_sizes import ROUNDING_MAX, allocated_bytes, go_of
+from miniet.memory.inspection.raft_log import PUT_TAG, TXN_TAG
 from miniet.raft import Entry
-from miniet.releases import LogPosition, Truncation
+from miniet.releases import MAX_REQUEST_BYTES, LogPosition, Release
 from miniet.wal import WalSnapshot, read_log, valid_snapshots
 from miniet.wal.errors import SnapshotNotFoundError
 from miniet.wal.segment import list_segments
@@ -31,17 +37,20 @@ class RunningLog:
     first_index: int
     last_index: int
     payload_bytes: int
+    data_bytes: int
     position: LogPosition
     purged_count: int
     """Number of older entries that the member holds in memory, but whose WAL segments
     are deleted."""
+    bounds: Mapping[str, tuple[int, int]]
+    """The log's `Capture.bounds`, whatever the member's flags are."""
 
 
 def read_running_log(
     directory: Path,
     member_id: int | None,
     applied_index: int,
-    rule: Truncation,
+    release: Release,
     take: Callable[[Sequence[Entry]], None],
 ) -> RunningLog:
     """Pass the entries that the member holds to `take`, in order.
@@ -49,6 +58,7 @@ def read_running_log(
     Raises:
         DataError, OSError: the WAL is damaged, has a gap, or was purged meanwhile.
     """
+    rule, go = release.truncation(), go_of(release.go)
     snapshots = [WalSnapshot(), *valid_snapshots(directory)]
     on_disk = snapshots[-1]
     # Compute where the member took its last snapshot, on disk or in memory. `on_disk`
@@ -59,7 +69,7 @@ def read_running_log(
     )
     held = rule.first_kept(position.snapshot_index) if position.snapshot_index else 1
     oldest = list_segments(directory)[0].first_index + 1
-    started = _last_startup(directory, member_id, max(held, oldest) - 1)
+    started, in_wal = _sizes_and_startup(directory, member_id, oldest - 1)
     loaded = max((each.index for each in snapshots if each.index < started), default=0)
     held = max(held, loaded + 1)
     first = max(held, oldest)
@@ -78,26 +88,50 @@ def read_running_log(
         with suppress(SnapshotNotFoundError):
             read_log(directory, before or WalSnapshot(first - 1), take_next)
     take_next(read_log(directory, on_disk, take_next).entries)
+    # A release without a flag for the catch-up entries keeps exactly the default.
+    earliest, latest = first, first
+    if release.catch_up_flag:
+        earliest = max(loaded + 1, oldest)
+        latest = applied_index if rule.memory_snapshot_count else on_disk.index
+    fewest, most = (
+        in_wal[max(each, earliest) - oldest :] for each in (latest, earliest)
+    )
+    purged = _purged_sizes(directory, first - held)
     return RunningLog(
         first_index=first,
         last_index=first + len(sizes) - 1,
         payload_bytes=sum(sizes),
+        data_bytes=allocated_bytes(sizes, go),
+        bounds=log_bounds(fewest, purged + most, go),
         position=position,
         purged_count=first - held,
     )
 
 
-def _last_startup(directory: Path, member_id: int | None, after: int) -> int:
-    """Return the raft index of the member's last startup, or 0 if none is found.
+def _purged_sizes(directory: Path, count: int) -> list[int]:
+    """Return the largest possible sizes of `count` entries of the deleted segments."""
+    segments = list_segments(directory)
+    each_bytes = max((directory / str(name)).stat().st_size for name in segments)
+    mean_bytes = segments[0].sequence * each_bytes // max(count, 1)
+    return [min(round(ROUNDING_MAX * mean_bytes), MAX_REQUEST_BYTES)] * count
 
-    Only entries with an index above `after` are searched. A startup is recognized by
-    the raft entry in which the member publishes its attributes.
+
+def _sizes_and_startup(
+    directory: Path, member_id: int | None, after: int
+) -> tuple[int, list[int]]:
+    """Scan the entries with an index above `after`.
+
+    Returns:
+        The raft index of the member's last startup, or 0 if none is found, and the size
+        of each entry. A startup is recognized by the entry in which the member
+        publishes its attributes.
     """
-    found = 0
+    found, sizes = 0, list[int]()
     for index, size, data in entry_heads(directory, after, _PUBLICATION_BYTES_MAX):
-        if size == len(data):
+        sizes[index - after - 1 :] = [size]  # a new leader may overwrite entries
+        if size == len(data) and not data.startswith((PUT_TAG, TXN_TAG)):
             with suppress(ValueError, RequestError):
                 request = decode(data)[1]
                 if isinstance(request, MemberAttributesSetRequest):
                     found = index if request.member_id == member_id else found
-    return found
+    return found, sizes

@@ -1,9 +1,11 @@
 """Estimates each structure's memory in miniet, and predicts it for etcd."""
 
+from dataclasses import replace
+
 from miniet.memory.capture import Capture
 from miniet.memory.estimate import whole_bytes
 from miniet.memory.inspection.model import Size, Structure
-from miniet.memory.predict.captured import etcd_sizes, predict_capture
+from miniet.memory.predict.captured import etcd_sizes, predict_capture, ranges_of
 from miniet.memory.structures import ON_HEAP
 
 
@@ -23,6 +25,12 @@ def sizes(capture: Capture, resident_bytes: int | None) -> dict[Structure, Size]
         for each in Structure
         if each.label in ON_HEAP
     }
+    ranges = ranges_of(capture)
+    for each, size in found.items():
+        if band := ranges.get(ON_HEAP[each.label]):
+            found[each] = replace(
+                size, etcd_bytes_min=band.low, etcd_bytes_max=band.high
+            )
     pages = counts.backend_in_use_bytes if resident_bytes is None else resident_bytes
     found[Structure.BACKEND] = Size(
         miniet_bytes=pages + counts.backend_uncommitted_bytes,

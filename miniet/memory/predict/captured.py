@@ -6,12 +6,17 @@ are lower bounds.
 """
 
 from dataclasses import replace
+from math import sqrt
 
 from miniet.memory.capture import Capture, Past, Source
 from miniet.memory.components import GoComponent
+from miniet.memory.go_memory import GoMemory
+from miniet.memory.go_sizes import mixed_bytes
+from miniet.memory.predict.calibration import WAL_BYTES
 from miniet.memory.predict.go_model import GoModel
 from miniet.memory.predict.limit import MemoryLimit, Observed, memory_limit
-from miniet.memory.predict.prediction import Prediction
+from miniet.memory.predict.live_heap import bounded_bytes
+from miniet.memory.predict.prediction import Band, Prediction
 from miniet.memory.predict.profiles import profile_of
 from miniet.memory.predict.raft_log import WriteRate
 from miniet.memory.structures import EtcdSizes, go_heap_sizes
@@ -27,6 +32,10 @@ _NEEDED = {
 }
 """The counts that the prediction of each component needs. Responses in flight are not
 listed, because they are transient and a member in steady state has none."""
+_BOUNDED = {GoComponent.RAFT: "raft_data_bytes", GoComponent.MVCC: "index_array_bytes"}
+"""A component's prediction is a range if `Capture.bounds` has this count."""
+_SAMPLED_BYTES = 512 << 10
+"""By default, Go's heap profile samples one allocation in this many bytes."""
 
 
 def predict_capture(capture: Capture, *, peer_count: int | None = None) -> Prediction:
@@ -106,10 +115,51 @@ def step_capture(
         counts,
         idle_s=idle_s,
         measured=measured,
+        known=ranges_of(capture),
         mapped_bytes=mapped,
         is_defragmented=past.is_defragmented,
         unknown=unknown,
     )
+
+
+def ranges_of(capture: Capture) -> dict[str, Band]:
+    """Return the raft log and the keyIndex as ranges, where a capture has `bounds`.
+
+    Go's heap statistics and its heap profile narrow these ranges.
+    """
+    counts, profile = capture.counts, profile_of(capture.profile)
+    if not counts.raft_data_bytes:
+        data_bytes = mixed_bytes(counts.raft_payload_bytes, counts.raft_entry_count)
+        counts = replace(counts, raft_data_bytes=data_bytes)
+    ranges: dict[str, Band] = {
+        component: bounded_bytes(component, counts, capture.bounds, profile)
+        for component, name in _BOUNDED.items()
+        if name in capture.bounds
+    }
+    if capture.go is None:
+        return ranges
+    # Each structure shares the heap with the other one and with the WAL's buffers.
+    spare_bytes = capture.go.heap_alloc_bytes - WAL_BYTES
+    spare_bytes -= sum(band.low for band in ranges.values())
+    return {
+        name: _narrowed(name, band.within(0, band.low + spare_bytes), capture.go)
+        for name, band in ranges.items()
+    }
+
+
+def _narrowed(component: str, band: Band, go: GoMemory) -> Band:
+    """Narrow a component's range with the heap profile, if there is one.
+
+    The profile samples the heap at the last garbage collection. Unless one was just
+    forced, the component may have grown by all that was allocated since, or shrunk.
+    """
+    if go.bytes_by_component is None:
+        return band
+    size = go.bytes_by_component.get(component, 0)
+    error = round(3 * sqrt((size + _SAMPLED_BYTES) * _SAMPLED_BYTES))
+    newer_bytes = max(go.heap_alloc_bytes - sum(go.bytes_by_component.values()), 0)
+    near = band.within(size - error, size + error + newer_bytes)
+    return near if go.is_collected else replace(near, low=band.low)
 
 
 def limit_of(

@@ -124,6 +124,7 @@ class GoModel:
         *,
         idle_s: float = 0.0,
         measured: Mapping[str, int] | None = None,
+        known: Mapping[str, Band] | None = None,
         mapped_bytes: int | None = None,
         unknown: Sequence[str] = (),
         is_defragmented: bool = False,
@@ -135,6 +136,7 @@ class GoModel:
             idle_s: idle seconds immediately before these counts.
             measured: live bytes of components from a heap profile. They replace the
                 predictions from the counts.
+            known: ranges that replace the predictions of some components.
             mapped_bytes: resident bytes of the backend's file, if they are known.
             unknown: components whose counts are unknown. Their predictions and all
                 totals are lower bounds.
@@ -151,6 +153,7 @@ class GoModel:
         )
         for key, size in (measured or {}).items():
             components[key] = around(size, PROFILE_NOISE)
+        components.update(known or {})
         live = sum(components.values(), Band(0, 0, 0))
         heap = self._heap.step(
             live,

@@ -5,6 +5,9 @@ counts, and returns a `Band`. The formulas follow etcd's data structures with th
 of Go; fitted constants are in `calibration.py`.
 """
 
+from collections.abc import Mapping
+from dataclasses import replace
+
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
 from miniet.memory.etcd_sizes import (
@@ -123,6 +126,21 @@ def structure_bytes(component: GoComponent, counts: Counts, profile: Profile) ->
     history.see(counts, is_restarted=False, rested_s=0)
     predict = {GoComponent.RAFT: raft_log, GoComponent.MVCC: key_index}[component]
     return predict(counts, profile, history)
+
+
+def bounded_bytes(
+    component: GoComponent,
+    counts: Counts,
+    bounds: Mapping[str, tuple[int, int]],
+    profile: Profile,
+) -> Band:
+    """Predict like `structure_bytes`, where some counts have only (least, most)."""
+    least = replace(counts, **{name: each[0] for name, each in bounds.items()})
+    most = replace(counts, **{name: each[1] for name, each in bounds.items()})
+    low = structure_bytes(component, least, profile).low
+    high = max(low, structure_bytes(component, most, profile).high)
+    likely = structure_bytes(component, counts, profile).likely
+    return Band(low, min(max(likely, low), high), high)
 
 
 def backend(counts: Counts, profile: Profile, history: History) -> Band:

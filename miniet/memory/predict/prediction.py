@@ -17,6 +17,11 @@ class Band:
             self.low + other.low, self.likely + other.likely, self.high + other.high
         )
 
+    def within(self, low: int, high: int) -> Band:
+        """Return the part of this range from `low` to `high`, or its nearest end."""
+        low, high = (min(max(end, self.low), self.high) for end in (low, high))
+        return Band(low, min(max(self.likely, low), high), high)
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Prediction:

@@ -62,7 +62,8 @@ class Record:
         # Hide the backend's measured resident size, or the model would copy it instead
         # of predicting it.
         process = capture.process and replace(capture.process, mapped_bytes=None)
-        blind = replace(capture, process=process)
+        # The scenario knows its counts, so it needs no bounds either.
+        blind = replace(capture, process=process, bounds={})
         prediction = step_capture(model, blind, idle_s=idle_s)
         stage = Stage(
             name=capture.label,

@@ -34,6 +34,8 @@ class Result:
     "watchers". The field `first` has the gauges' values at the start."""
     usage: Usage
     truncation: Truncation
+    had_clients: bool = True
+    """Whether any client had connected to the server by the end of the trace."""
     log_bytes_max: int = 0
     kept_tombstone_count: int = 0
     """Number of tombstones that the last compaction kept, because they are at its

@@ -77,6 +77,9 @@ class Usage:
     memory."""
     replay: Burst = field(default_factory=Burst)
     """The replay of old events to watchers that would cost etcd the most memory."""
+    unread_history_bytes_max: int = 0
+    """If watchers stopped in the middle of a replay, the most that etcd would have
+    loaded beyond the bytes in `replay`."""
     defragmentation: Burst | None = None
     """The defragmentation that would cost etcd the most memory, if there was one."""
     sent_events: KeyTally = field(default_factory=KeyTally)

@@ -120,7 +120,8 @@ class Causes:
         loaded_bytes = max(read.loaded_bytes for read in reads)
         each = " each" if count > 1 else ""
         text = f"{count:,} concurrent {kind}s" if each else f"A {kind}"
-        text += f" of {names} returned up to {size(sent_bytes)}{each}"
+        returned = f"up to {size(sent_bytes)}{each}" if sent_bytes else "no keys"
+        text += f" of {names} returned {returned}"
         remedy = "A range holds memory until its response is sent; read less at once."
         if kind == "prev_kv delete":
             remedy = "Delete without prev_kv, or fewer keys at once."

@@ -228,6 +228,8 @@ def _nospace(result: Result) -> str:
 
 def _estimate(result: Result) -> tuple[str, str]:
     """Return the sentence on etcd's estimated growth, and that growth's main cause."""
+    if not (result.had_clients or result.count_growth("raft_last_index")):
+        return "No client connected, so there is no load to estimate for etcd.", ""
     usage, release = result.usage, result.end.sizes.profile
     grown_bytes, kind = peak_growth(
         release,
@@ -260,6 +262,8 @@ def _left_out(result: Result, least_bytes: int) -> Iterator[str]:
     deleted_count = result.usage.deleted_count_max
     if deleted_count * _DELETED_KEY_BYTES >= least_bytes:
         yield f"the deletion of {deleted_count:,} keys by one request or lease"
+    if result.usage.unread_history_bytes_max >= least_bytes:
+        yield "the old events that a watcher stopped reading"
     waiter_count = result.level_rise("Lock") + result.level_rise("Campaign")
     if waiter_count * _WAITER_BYTES >= least_bytes:
         yield f"{waiter_count:,} calls that waited for a lock or an election"

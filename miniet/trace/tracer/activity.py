@@ -73,6 +73,7 @@ class Activity:
         """Finish recording, and return the completed `Usage`."""
         usage = self._usage
         self._responses.find_peak()
+        self._responses.end_replay()
         if self._engine.watch.places.watcher_count > self._watcher_count:
             self._sample_watchers()
         self._note_key_count()

@@ -182,6 +182,7 @@ class Block:
             highest=self._counters.highest,
             usage=usage,
             truncation=truncation_of(self._member.engine.config),
+            had_clients=self._server._grpc.clients.has_admitted,
             log_bytes_max=self._member.engine.config.log_bytes_max,
             kept_tombstone_count=self._member.engine.store.kept_tombstone_count,
             late_close_count=self._counters.late_close_count,

@@ -6,7 +6,7 @@ seconds: the time is the number of range requests that the store has served so f
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import accumulate
@@ -18,6 +18,7 @@ from miniet.engine.results import DeleteRangeResult, OpResult, PutResult, TxnRes
 from miniet.memory.counts import Counts
 from miniet.mvcc import RangeQuery, RangeResult, SortTarget
 from miniet.mvcc.bulk import BarePairs
+from miniet.mvcc.history import OnRecords
 from miniet.server.gateway.gateway import GatewayCall
 from miniet.server.member.bootstrap import BuiltMember
 from miniet.server.rpc.local_calls import LocalStream
@@ -26,7 +27,8 @@ from miniet.server.transport.unary_call import UnaryCall
 from miniet.trace.data.etcd_growth import BY_VALUE, FROM_OLD_REVISION, Burst, Read
 from miniet.trace.data.usage import Usage
 from miniet.trace.keys.key_tally import Kind, Name, common_name, range_name
-from miniet.trace.tracer.etcd_reads import EtcdReads
+from miniet.trace.tracer.etcd_reads import LOADED_BYTES_MIN, EtcdReads
+from miniet.trace.tracer.replay import Replay
 from miniet.watch import WatchStream
 from miniet.watch.outbox import QueuedEvents
 
@@ -36,6 +38,7 @@ _FOLLOWED_BYTES = KIB
 """A response below this size is assumed to be sent immediately, instead of being
 tracked until its call ends. Otherwise the small reads of a Lock call would count as in
 progress for the whole call."""
+_NO_RESPONSE = Read((b"", Kind.MERGED), 0, 0)
 _STREAM_RESPONSES = 3
 """etcd holds about this many responses of one stream at a time."""
 
@@ -56,18 +59,19 @@ class Responses:
 
     def __init__(self, member: BuiltMember, usage: Usage, start: Counts) -> None:
         self._engine, self._calls = member.engine, member.call_metrics
+        self._backend = member.backend
         self._etcd, self._usage, self._counts = EtcdReads(member), usage, start
         self._open: list[tuple[_Span, Callable[[], object]]] = []
         self._ended: list[_Span] = []
         self._kept_count, self._unpolled_count = _ENDED_MIN, 0
         # For each recent revision, its watch responses and their number per stream.
         self._revisions: dict[int, tuple[Burst, Counter[int]]] = {}
-        # These three fields describe the unsynced watchers' current catch-up: the bytes
-        # of history being read; whether the watcher furthest behind asked for an old
-        # revision, instead of falling behind; and the number of watchers per key.
-        self._history_bytes, self._is_asked = 0, False
+        # These four fields describe the unsynced watchers' current catch-up: the
+        # history being read; its largest response; whether the watcher furthest behind
+        # asked for an old revision, instead of falling behind; and the number of
+        # watchers per key.
+        self._replay, self._response, self._is_asked = Replay(1, 0), _NO_RESPONSE, False
         self._replaying = Counter[Name]()
-        self._middle_revision = 0
 
     def on_result(
         self, request: TxnOp, result: OpResult, range_total: int, call: object
@@ -119,7 +123,8 @@ class Responses:
         kind = "prev_kv watcher" if prev_kv else "watcher"
         read = Read(name, loaded_bytes, size_bytes, kind, isinstance(call, LocalStream))
         if batch.history_end:
-            self._note_replay(read)
+            self._response = max(self._response, read, key=lambda r: r.heap_bytes)
+            self._note_replay()
             return
         if revision not in self._revisions:
             if len(self._revisions) == _REVISIONS_MAX:
@@ -133,24 +138,38 @@ class Responses:
         if burst.heap_bytes >= self._usage.events.heap_bytes:
             self._usage.events = burst
 
-    def on_history(self, first: int, last: int) -> None:
-        """Count the history that is about to be read for unsynced watchers."""
+    def on_history(self, first: int, last: int) -> OnRecords | None:
+        """Return a function that counts the history read for unsynced watchers."""
         unsynced = self._engine.watch.places.unsynced
-        if unsynced and (loaded_bytes := self._etcd.history_bytes(first, last)):
+        if not unsynced or self._backend.stored_bytes < LOADED_BYTES_MIN:
+            return None
+        if not self._replay.covers(first, last):
+            self.end_replay()
             oldest = min(unsynced, key=lambda watcher: watcher.min_revision)
-            self._history_bytes = loaded_bytes
-            self._middle_revision = (first + last) // 2
+            self._replay, self._response = Replay(first, last), _NO_RESPONSE
             self._is_asked = oldest.min_revision == oldest.start_revision
-        if self._history_bytes:
-            # Count the watchers that need this history. Leave out those that start in
-            # its newer half, because they need little of it.
-            self._replaying = Counter(
-                range_name(each.key, each.range_end)
-                for each in unsynced
-                if each.start_revision <= self._middle_revision
-                and (each.start_revision or not self._is_asked)
-            )
-            self._note_replay(Read((b"", Kind.MERGED), 0, 0))
+        # Count the watchers that need this history. Leave out those that start in its
+        # newer half, because they need little of it.
+        middle = (self._replay.first + self._replay.last) // 2
+        self._replaying = Counter(
+            range_name(each.key, each.range_end)
+            for each in unsynced
+            if each.start_revision <= middle
+            and (each.start_revision or not self._is_asked)
+        )
+        # Ignore a pass that starts further ahead. The oldest watcher will read it too.
+        return self._count_history if first <= self._replay.next_revision else None
+
+    def end_replay(self) -> None:
+        """Record how much history the current catch-up may have left unread."""
+        if not self._replay.is_done:
+            usage = self._usage
+            unread = self._backend.stored_bytes - self._replay.size_bytes
+            usage.unread_history_bytes_max = max(usage.unread_history_bytes_max, unread)
+
+    def _count_history(self, records: Sequence[tuple[bytes, bytes]]) -> None:
+        self._replay.add(records)
+        self._note_replay()
 
     def on_counts(self, counts: Counts) -> None:
         """Record a sample's counts, and drop the references to closed connections."""
@@ -190,16 +209,17 @@ class Responses:
             else:
                 self._ended.append(span)
 
-    def _note_replay(self, response: Read) -> None:
+    def _note_replay(self) -> None:
         """Record the current catch-up, if it would cost etcd the most so far.
 
         etcd loads the history once, and encodes a response for each watcher.
         """
-        size_bytes = self._history_bytes + self._replaying.total() * response.heap_bytes
+        loaded_bytes, response = self._replay.size_bytes, self._response
+        size_bytes = loaded_bytes + self._replaying.total() * response.heap_bytes
         if self._replaying and size_bytes > self._usage.replay.heap_bytes:
             kind = FROM_OLD_REVISION if self._is_asked else "fell behind"
             reads = Counter(
-                Read(name, self._history_bytes, response.sent_bytes, kind)
+                Read(name, loaded_bytes, response.sent_bytes, kind)
                 for name in self._replaying.elements()
             )
             self._usage.replay = Burst(self._counts, reads, size_bytes)

@@ -48,6 +48,7 @@ MAY_IMPORT: dict[str, set[str]] = {
         "memory.etcd_sizes",
         "memory.go_numbers",
         "memory.go_sizes",
+        "memory.go_memory",
         "memory.structures",
     },
     "memory.bookkeeping": {"memory.etcd_sizes", "memory.go_sizes", "mvcc", "raft"},

@@ -34,12 +34,11 @@ from miniet.diagnosis.doctor.thresholds import (
     WASTE_SHARE,
 )
 from miniet.diagnosis.doctor.usage import Usage, is_large, usage_of
+from miniet.memory.components import GoComponent
+from miniet.memory.counts import Counts
 from miniet.memory.parts import Part
+from miniet.memory.predict.live_heap import structure_bytes
 
-_REVISION_BYTES = 22
-"""Heap per revision in the key index, including the spare capacity of its array."""
-_KEY_BYTES = 170
-"""Heap per key in the key index, excluding the key's name."""
 _MINOR_SHARE = 0.1
 """A share of the history or of the pages below this is too small to report."""
 
@@ -63,7 +62,8 @@ def history(case: Case) -> Finding | None:
     except NotKnownError:  # the quota
         retention = regular_compaction(case, has_filled=facts.has_no_space_alarm)
     steps, reason = _drop_history(case, retention), retention.reason
-    index = round(facts.cost_factor * _REVISION_BYTES * old)
+    index = _index_bytes(case, old) - _index_bytes(case)
+    index = round(facts.cost_factor * index)
     # Without regular compaction, history keeps growing, so report it even before it
     # takes half of the file.
     is_growing = case.evidence.metrics and not facts.compacts_regularly
@@ -191,7 +191,7 @@ def many_keys(case: Case) -> Finding | None:
         return None
     held, count = usage.size_bytes, ""
     if facts.knows("key_count"):
-        held = min(held, _live_index_bytes(case))
+        held = min(held, _index_bytes(case, 0, _key_bytes(case)))
         count = f"The store has {counted(facts.counts.key_count, 'key')}."
     resident = round(facts.cost_factor * held)
     if not is_large(case, resident):
@@ -226,7 +226,7 @@ def deleted_keys(case: Case) -> Finding | None:
         return None
     case.require("key_count", "index_revision_count")
     held = case.ledger.size(Part.INDEX)
-    needed = _live_index_bytes(case) + _REVISION_BYTES * facts.old_revision_count
+    needed = _index_bytes(case, facts.old_revision_count, _key_bytes(case))
     resident = round(facts.cost_factor * (held - needed))
     if held < 2 * needed or not is_large(case, resident):
         return None
@@ -365,11 +365,24 @@ def _resident_part(case: Case, file_bytes: int) -> str:
     )
 
 
-def _live_index_bytes(case: Case) -> int:
+def _index_bytes(case: Case, old_count: int = 0, key_bytes: int = 0) -> int:
+    """Return the size of a keyIndex with only the live keys and some old revisions."""
+    keys = max(case.facts.counts.key_count, 1)
+    counts = Counts(
+        key_count=keys,
+        index_key_count=keys,
+        index_key_bytes=key_bytes,
+        index_generation_count=keys,
+        index_revision_count=keys + old_count,
+    )
+    return structure_bytes(GoComponent.MVCC, counts, case.facts.profile).likely
+
+
+def _key_bytes(case: Case) -> int:
     # `case.counts` records the estimated counts that a rule reads, so the finding will
     # state that the key length is an estimate. `case.facts.counts` records nothing.
     counts = case.counts if case.knows("index_key_bytes") else case.facts.counts
-    return _KEY_BYTES * case.facts.counts.key_count + counts.index_key_bytes
+    return counts.index_key_bytes
 
 
 def _drop_history(case: Case, retention: Change) -> list[Step]:
@@ -418,10 +431,9 @@ def largest_keys(case: Case) -> str:
 def largest_prefix(case: Case) -> str:
     """Return a sentence on the prefix with the most data; empty if unknown."""
     keys = case.evidence.keys
-    if keys is None or not keys.prefixes.rows:
+    if keys is None or not keys.ranked_prefixes:
         return ""
-    row = keys.prefixes.rows[0]
-    scope = "" if keys.is_complete else " that was scanned"
+    row = keys.ranked_prefixes[0]
     # The raft log also holds requests that stored nothing.
     logged = row.counts.log_bytes
     stored = row.counts.payload_bytes - logged
@@ -430,13 +442,12 @@ def largest_prefix(case: Case) -> str:
         held = f"{size(logged)} in the raft log and {held} in the backend"
     else:
         held += " of data"
-    return f"The largest prefix{scope} is {row.prefix}, with {held}."
+    return f"The largest prefix is {row.prefix}, with {held}."
 
 
 def _most_keys(case: Case) -> str:
     keys = case.evidence.keys
-    if keys is None or not keys.prefixes.rows:
+    if keys is None or not keys.ranked_prefixes:
         return ""
-    row = max(keys.prefixes.rows, key=lambda row: row.counts.key_count)
-    least = "" if keys.is_complete else "at least "
-    return f"{row.prefix} has {least}{counted(row.counts.key_count, 'key')}."
+    row = max(keys.ranked_prefixes, key=lambda row: row.counts.key_count)
+    return f"{row.prefix} has {counted(row.counts.key_count, 'key')}."

@@ -34,10 +34,12 @@ from miniet.diagnosis.evidence.node.host import is_on_tmpfs
 from miniet.diagnosis.evidence.options import Options
 from miniet.errors import MinietError
 from miniet.memory import datadir
+from miniet.memory.capture import Capture
 from miniet.memory.datadir.place import find_place
 from miniet.memory.datadir.reader import read_without_database
 from miniet.memory.datadir.revisions import RevisionCounter, lease_set
 from miniet.probe.raft_log import list_snapshots
+from miniet.releases import release_of
 from miniet.wal.segment import list_segments
 from miniet.wal.sizes import entry_heads, entry_sizes
 
@@ -83,7 +85,7 @@ def read_data(path: Path, options: Options) -> Evidence:
     capture. Without it, the error is raised, because callers that turn off the key scan
     rely on the database's counts.
     """
-    tally = KeyTally() if options.keys else None
+    tally = KeyTally(uses_versions=False) if options.keys else None
     place = find_place(path, options.wal_dir)
     try:
         capture = datadir.read(
@@ -118,9 +120,9 @@ def read_data(path: Path, options: Options) -> Evidence:
     )
 
 
-def read_keys(backend: Path, options: Options) -> KeyFacts | None:
+def read_keys(backend: Path, capture: Capture, options: Options) -> KeyFacts | None:
     """Count the keys in a running server's backend; None if it cannot be read."""
-    tally, done = KeyTally(), 0
+    tally, done = KeyTally(uses_versions=False), 0
 
     def advance(size: int) -> None:
         nonlocal done
@@ -132,10 +134,14 @@ def read_keys(backend: Path, options: Options) -> KeyFacts | None:
         with closing(open_tree_file(backend, advance)) as file:
             leases, _ = lease_set(lease for lease, _ in file.pairs(LEASE_BUCKET))
             counter = RevisionCounter(
-                -1, keeps_deletes=True, leases=leases, tally=tally
+                capture.counts.compact_revision,
+                release=release_of(capture.profile),
+                leases=leases,
+                tally=tally,
             )
             for revision, record in file.pairs(KEY_BUCKET):
                 counter.add(revision, record)
+            counter.finish()
             return tally.facts(is_complete=not file.damage_count, unseen=_LOG_COUNTS)
     except OSError, ValueError, MinietError:
         return None

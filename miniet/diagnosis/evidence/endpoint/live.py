@@ -20,7 +20,7 @@ from miniet.diagnosis.evidence.endpoint.small_scan import COST_BYTES, scan_keys
 from miniet.diagnosis.evidence.errors import ForeignError
 from miniet.diagnosis.evidence.formats.scrapes import parse_scrapes
 from miniet.diagnosis.evidence.formats.status import status_of
-from miniet.diagnosis.evidence.key_sizes import NOT_SCANNED, PARTLY_SCANNED
+from miniet.diagnosis.evidence.key_sizes import NOT_SCANNED, PARTLY_SCANNED, KeyTally
 from miniet.diagnosis.evidence.model import (
     Context,
     Evidence,
@@ -213,14 +213,16 @@ def _with_files(evidence: Evidence, server: EtcdServer, options: Options) -> Evi
         counts.backend_in_use_bytes <= FILE_SCAN_BYTES_MAX
         and counts.index_revision_count <= FILE_SCAN_REVISIONS_MAX
     ):
-        evidence = evidence.with_keys(read_keys(snap / "db", options))
+        evidence = evidence.with_keys(read_keys(snap / "db", evidence.capture, options))
     return evidence
 
 
 def _with_key_scan(evidence: Evidence, server: EtcdServer) -> Evidence:
     """Add key sizes from the API, unless the scan could overload the server."""
     try:
-        keys = scan_keys(server, evidence.capture) if _has_room(evidence) else None
+        keys = None
+        if _has_room(evidence):
+            keys = scan_keys(server, evidence.capture, KeyTally())
     except ClientError as error:
         return evidence.with_notes(f"{NOT_SCANNED}: {error}.")
     if keys is None or not keys.is_complete:

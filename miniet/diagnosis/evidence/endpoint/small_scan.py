@@ -7,12 +7,15 @@ remaining byte budget.
 """
 
 from miniet.common.units import MIB
-from miniet.diagnosis.evidence.endpoint.key_pages import KeyCounter, pair_bytes_max
 from miniet.diagnosis.evidence.key_sizes import KeyTally
 from miniet.diagnosis.evidence.model import KeyFacts
 from miniet.memory.capture import Capture
+from miniet.memory.go_numbers import go_integer
+from miniet.memory.prefixes import PrefixTally
+from miniet.pb import kv_pb2
 from miniet.probe.etcd_server import EtcdServer
 from miniet.probe.traffic import heap_items_max
+from miniet.releases import MAX_REQUEST_BYTES
 
 COST_BYTES = 32 * MIB
 """Upper bound on the bytes that a scan adds to etcd's RSS."""
@@ -24,13 +27,21 @@ _REQUESTS_MAX = 50
 _VISITS_MAX = 200_000
 """Maximum number of index entries that a scan may make etcd visit. Each request visits
 all remaining entries, including those of deleted keys."""
+_UNSEEN = ("deleted_key_count", "deleted_key_bytes", "log_entry_count", "log_bytes")
+"""Fields of `PrefixCounts` that cannot be derived from the live keys."""
+_HISTORY = ("old_revision_count", "old_revision_bytes")
+_VERSIONS = "the version counts of live keys"
 
 
-def scan_keys(server: EtcdServer, capture: Capture) -> KeyFacts | None:
+def scan_keys(
+    server: EtcdServer, capture: Capture, tally: KeyTally, *, has_history: bool = True
+) -> KeyFacts | None:
     """Read keys with their values, until all are read or the budget is spent.
 
     Return None without reading if the budget clearly cannot cover all keys.
 
+    Args:
+        has_history: also estimate the old revisions, from the keys' versions.
     Raises:
         ClientError: the server rejects a request, or does not respond.
     """
@@ -38,19 +49,20 @@ def scan_keys(server: EtcdServer, capture: Capture) -> KeyFacts | None:
     if "key_count" in capture.unseen:
         return None
     is_small = 0 < counts.backend_in_use_bytes <= _READ_BYTES
-    each_bytes = pair_bytes_max(server.settings.values)
+    # The data may predate a lowered --max-request-bytes, so allow at least the default.
+    flag = go_integer(server.settings.values.get("max-request-bytes", ""))
+    each_bytes = max(flag or 0, MAX_REQUEST_BYTES)
     limit = _KEYS_MAX if is_small else _READ_BYTES // each_bytes
     requests = 1 if is_small else _requests_max(server, capture)
     if not limit or not requests or counts.key_count > min(_KEYS_MAX, limit * requests):
         return None
-    is_known = "compact_revision" not in capture.unseen
-    tally = KeyTally()
+    is_known = has_history and "compact_revision" not in capture.unseen
     counter = KeyCounter(tally, counts.compact_revision if is_known else None)
     start, left_bytes = b"\0", _READ_BYTES
     for _ in range(requests):
         page = server.client.range(start, b"\0", limit=limit, serializable=True)
         for pair in page.kvs:
-            counter.add([pair], pair)
+            counter.add(pair)
         left_bytes -= page.ByteSize()
         limit = left_bytes // each_bytes
         if not page.more or limit < 1:
@@ -71,3 +83,50 @@ def _requests_max(server: EtcdServer, capture: Capture) -> int:
     elif counts.put_total >= counts.current_revision - 1:
         entries = min(entries, counts.put_total)
     return min(_REQUESTS_MAX, int(_VISITS_MAX / max(1, entries)))
+
+
+class KeyCounter:
+    """Adds keys from range responses to a tally, and estimates their history.
+
+    Args:
+        compact_revision: the revision of the last compaction, to estimate how many old
+            versions of a key still exist. With None, the history is left out.
+    """
+
+    def __init__(self, tally: PrefixTally, compact_revision: int | None) -> None:
+        self._tally = tally
+        self._compact_revision = compact_revision
+        is_known = compact_revision is not None
+        self.unseen = _UNSEEN if is_known else (*_UNSEEN, *_HISTORY)
+        self.estimated = dict.fromkeys(_HISTORY if is_known else (), _VERSIONS)
+
+    def add(self, pair: kv_pb2.KeyValue) -> None:
+        """Count one key, and assume that its old values have its current size."""
+        key, size = pair.key, len(pair.value)
+        self._tally.note_value(key, size, pair.version)
+        if old := self._old_revisions(pair):
+            self._tally.note_history(key, size, old)
+        row = self._tally.row(key)
+        row.key_count += 1
+        row.key_bytes += len(key)
+        row.value_bytes += size
+        row.leased_key_count += bool(pair.lease)
+        row.old_revision_count += old
+        row.old_revision_bytes += old * (len(key) + size)
+
+    def _old_revisions(self, pair: kv_pb2.KeyValue) -> int:
+        """Estimate how many earlier versions of a key still exist.
+
+        A compaction keeps the version that was current at the compaction revision, and
+        deletes older ones. If the key was written both before and after that revision,
+        assume that it was written at equal intervals.
+        """
+        earlier = pair.version - 1
+        compacted = self._compact_revision
+        if not earlier or compacted is None or pair.mod_revision <= compacted:
+            return 0
+        if pair.create_revision >= compacted:
+            return earlier
+        since = pair.mod_revision - compacted
+        span = pair.mod_revision - pair.create_revision
+        return 1 + round((earlier - 1) * since / span)
