@@ -115,7 +115,8 @@ def exact_routes(seed, release, flags):
         miniet.Server(
             emulate=release.name,
             data_dir=data_dir,
-            flags=["--unsafe-no-fsync", *command_line(flags, release)],
+            unsafe_no_fsync=True,
+            **flags,
         ) as server,
     ):
         play(seed, calls_of(server.client(), server.restart))

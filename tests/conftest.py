@@ -16,6 +16,7 @@ import gc
 import os
 from contextlib import suppress
 from pathlib import Path
+from weakref import WeakSet
 
 import pytest
 from hypothesis import HealthCheck, given, settings
@@ -131,6 +132,12 @@ def _short_collections() -> None:
     """
     gc.collect()
     gc.freeze()
+
+
+@pytest.fixture(autouse=True)
+def _own_members(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Hide earlier tests' nodes and servers, beside which `memory()` only estimates."""
+    monkeypatch.setattr("miniet.memory.bookkeeping._alive", WeakSet())
 
 
 @pytest.fixture

@@ -47,7 +47,6 @@ EXTENDED_SUITES = (
     "tests/integration/soak/",
     "tests/unit/backend/test_model.py",
     "tests/unit/diagnosis/doctor/test_batches.py",
-    "tests/unit/diagnosis/evidence/test_key_walk.py::test_key_scan_stays_cheap_",
     "tests/unit/tools/explore/test_projection.py",
     "tests/unit/memory/test_prefixes.py::test_too_many_top_level_",
     "tests/unit/memory/predict/test_workload_limit.py::test_adding_operations_",

@@ -42,10 +42,13 @@ class Stack:
         """Return a layer's bytes; 0 if the stack lacks it."""
         return self.shares[layer].size_bytes if layer in self.shares else 0
 
-    def bar_chart(self, small_share: float = SMALL_SHARE) -> BarChart:
+    def bar_chart(
+        self, small_share: float = SMALL_SHARE, *, is_of_files: bool = False
+    ) -> BarChart:
         """Return bars for the live layers, then overhead, then unexplained memory."""
         total = self.total_bytes
-        title = f"Live heap {size(total)} (RSS is unknown)"
+        scope = "after a restart" if is_of_files else "(RSS is unknown)"
+        title = f"Live heap {size(total)} {scope}"
         if self.is_resident:
             title = f"RSS {size(total)}"
         if peak := self.peak_bytes:

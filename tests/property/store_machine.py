@@ -130,7 +130,6 @@ class StoreMachine(RuleBasedStateMachine):
         ).client()
         self.open_reads = []
         self.hashes = {}  # compaction revision -> HashKV just before the compaction
-        self.cut_count = 0
         # Of several unfinished compactions, a restart repeats only the newest.
         self.unfinished = self.model.compactions[-1:] * self.store.compaction_pending
         reach("restart during a compaction", self.unfinished)
@@ -323,7 +322,7 @@ class StoreMachine(RuleBasedStateMachine):
         changed = [key for key in before if after.get(key) != before[key]]
         assert len(changed) <= 2 * self.step_items
         for key in changed:
-            count, newest, closed_count = before[key]
+            _, newest, closed_count = before[key]
             reach(f"newest generation in {newest.__name__}")
             reach("no closed generation", closed_count == 0)
             reach("one closed generation", closed_count == 1)
@@ -334,17 +333,13 @@ class StoreMachine(RuleBasedStateMachine):
                 closed_left = after[key][2]
                 reach("several generations removed", closed_count - closed_left > 1)
                 reach("several closed generations left", closed_left > 1)
-                self.cut_count += count - after[key][0]
         if self.store.is_compacting_index:
             reach("index compacted in several steps")
             return
         counts = self.store.statistics()
         left = retained_counts(self.model, revision, self.store.keeps_deletes)
-        cut = counts.index_cut_revision_count
-        kept = counts.index_compacted_revision_count
-        check_count("revisions that the compaction cut", cut, self.cut_count)
+        kept = counts.index_revision_count
         check_count("revisions after compaction", kept, left.index_revision_count)
-        self.cut_count = 0
         check_key_logs(self.store.index, revision)
 
     def is_lone_tombstone(self, key):

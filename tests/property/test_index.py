@@ -196,7 +196,6 @@ class TreeIndexMachine(RuleBasedStateMachine):
         self.running = None
         assert parsed(keep) == spared(self.model.pairs(at))
         assert self.counts() == retained_counts(self.model, at)
-        assert self.index.compacted_revision_count == self.index.revision_count
 
     @rule()
     def restart(self) -> None:

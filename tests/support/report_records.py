@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from miniet.memory.capture import Capture
+from miniet.memory.capture import Capture, Source
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.memory.go_memory import GoMemory
@@ -231,6 +231,18 @@ def real_run() -> Run:
     )
 
 
+def capture_of_files(profile: str) -> Capture:
+    """Return the capture that goes with a `prefix_table`."""
+    return Capture(
+        label="",
+        time_s=0,
+        product="etcd",
+        source=Source.DIRECTORY,
+        profile=profile,
+        counts=Counts(),
+    )
+
+
 def prefix_table(**doubts: Any) -> PrefixTable:
     """Return what the keys of a small Kubernetes hold; `doubts` as in `PrefixTable`."""
     held = {
@@ -251,7 +263,10 @@ def prefix_table(**doubts: Any) -> PrefixTable:
         row.leased_key_count += count if b"events" in key else 0
         row.old_revision_count += old
         row.old_revision_bytes += old * (len(key) + value_bytes)
+        row.index_array_bytes_min += 64 * count + 16 * old
+        row.index_array_bytes_max += 64 * count + 36 * old
         if "log_bytes" not in doubts.get("unseen", ()):
             row.log_entry_count += logged
             row.log_bytes += logged * (len(key) + value_bytes)
+    tally.recreated_bytes_max = 3 * MIB
     return table_of(tally, **doubts)

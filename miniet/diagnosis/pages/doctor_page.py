@@ -1,7 +1,6 @@
 """Present a diagnosis: the verdict, the ledger, the findings and the memory limit."""
 
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 
 from miniet.common.units import MIB, counted, size
 from miniet.diagnosis.doctor.diagnosis import Diagnosis
@@ -89,11 +88,8 @@ def doctor_page(
         blocks += container_blocks(ledger)
     if ledger.entries:
         small_share = _BRIEF_SHARE if is_brief else SMALL_SHARE
-        chart = stack_of(ledger).bar_chart(small_share)
-        if capture.source is not Source.SERVER:
-            title = f"Live heap after a restart: {size(ledger.total_bytes)}"
-            chart = replace(chart, title=title)
-        blocks.append(chart)
+        is_of_files = capture.source is not Source.SERVER
+        blocks.append(stack_of(ledger).bar_chart(small_share, is_of_files=is_of_files))
     is_pinned = any(Term.PINNED in limit.terms for limit in diagnosis.limits)
     is_mapped = 2 * ledger.size(Part.MAPPED_FILE) > ledger.total_bytes
     if is_mapped and not is_pinned and not (is_brief and findings):

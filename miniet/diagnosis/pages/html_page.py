@@ -159,7 +159,7 @@ def _details(members: Sequence[MemberReport]) -> Iterator[Block]:
 def _prefixes(members: Sequence[MemberReport], *, is_named: bool) -> Iterator[Block]:
     """Yield one member's largest prefixes; all members store the same keys."""
     for member in sorted(members, key=lambda each: isinstance(each, StaleReport)):
-        if (keys := member.evidence.keys) and keys.ranked_prefixes:
+        if keys := member.evidence.keys:
             title = "Largest prefixes" + (f" on {member.name}" if is_named else "")
             page = keys_page(keys.prefixes, member.evidence.capture, title, keys=keys)
             yield from (Heading(title), *page.blocks)

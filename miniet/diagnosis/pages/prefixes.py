@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
+from math import ceil, floor
 
 from miniet.common.units import counted, number, size
 from miniet.diagnosis.doctor.thresholds import FLOOR_BYTES
@@ -25,6 +26,7 @@ _RECREATED_NOTE = (
 )
 _ROWS_MAX = 20
 _KEYS_MAX = 5
+_WHOLE_FROM = 10
 _ROW_SHARE = 0.002
 """The smallest share of all bytes for which a prefix gets its own row.
 
@@ -86,9 +88,14 @@ def keys_page(
         notes: sentences on how the table was read.
         keys: the largest and the most rewritten keys, to list below the table.
     """
-    blocks: list[Block] = [Paragraph(" ".join(filter(None, _verdict(table))))]
-    if table.rows:
-        blocks.append(_sheet(table, capture))
+    blocks: list[Block] = []
+    if not table.rows:
+        blocks.append(Paragraph("There are no keys."))
+    elif keys is None or keys.ranked_prefixes:
+        verdict = Paragraph(" ".join(filter(None, _verdict(table))))
+        blocks += [verdict, _sheet(table, capture)]
+    else:
+        blocks.append(Paragraph("Not every value was read, so no prefix is named."))
     if keys is not None:
         blocks.append(
             _key_sheet(
@@ -123,9 +130,6 @@ def _key_sheet(title: str, keys: Sequence[KeySize], value: str) -> Sheet:
 
 def _verdict(table: PrefixTable) -> Iterator[str]:
     """Name the largest prefix, break down its bytes, and advise how to reduce them."""
-    if not table.rows:
-        yield "There are no keys."
-        return
     total = table.total.payload_bytes
     first = table.rows[0]
     share = first.counts.payload_bytes / max(1, total)
@@ -280,7 +284,11 @@ def _index_range(counts: PrefixCounts, profile: Profile) -> Band:
 
 
 def _range_text(scale: Scale, band: Band) -> str:
-    ends = (scale.estimate(band.low), scale.estimate(band.high))
+    """Return a range without its unit; from 10 units on, in whole numbers."""
+    low, high = band.low / scale.bytes, band.high / scale.bytes
+    ends = scale.cell(band.low), scale.cell(band.high)
+    if high >= _WHOLE_FROM:
+        ends = number(floor(low)), number(ceil(high))
     return "-".join(dict.fromkeys(ends))
 
 

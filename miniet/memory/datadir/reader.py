@@ -116,7 +116,7 @@ def read(
                 counts=_counts(reading),
                 unseen=tuple(sorted(_unseen(reading.log))),
                 estimated=_estimated(reading),
-                bounds={"index_array_bytes": _array_bounds(reading.keys)},
+                bounds=_bounds(reading),
                 health=reading.health,
                 files=files,
             )
@@ -329,6 +329,18 @@ def _log_counts(log: LogCounts | None) -> Counts:
 
 def _array_bounds(keys: KeyCounts) -> tuple[int, int]:
     return keys.array_bytes_min, keys.restarted_array_bytes_max
+
+
+def _bounds(reading: _Reading) -> dict[str, tuple[int, int]]:
+    """Return `Capture.bounds` for a member that has just started from these files."""
+    bounds, log = {"index_array_bytes": _array_bounds(reading.keys)}, reading.log
+    every = release_of(reading.release or ARTICLE_RELEASE).memory_snapshot_count
+    if log and 0 < every < log.entry_count:
+        # Startup loads all entries, but this release then truncates the log to its
+        # catch-up entries, whose number the files do not record.
+        bounds["raft_entry_count"] = 0, log.entry_count
+        bounds["raft_data_bytes"] = 1, log.data_bytes
+    return bounds
 
 
 def _counts(reading: _Reading) -> Counts:

@@ -314,7 +314,8 @@ def _notes(
     )
     if has_log:
         note += (
-            " The raft log has the entries since the last raft snapshot, and its "
-            "truncation assumes the default flags."
+            " Startup loads the raft entries since the last raft snapshot "
+            f"({size(capture.counts.raft_payload_bytes)}). Their truncation assumes "
+            "the default flags."
         )
     yield note

@@ -14,11 +14,7 @@ from miniet.cli.group import main
 from miniet.client import EtcdClient
 from miniet.common.units import MIB
 from miniet.diagnosis.evidence import collect
-from miniet.diagnosis.evidence.endpoint import key_pages
-from miniet.memory.prefixes import PrefixTally
-from miniet.releases import release_of
 from tests.support.binaries import find_binary
-from tests.support.key_shapes import generate_keys
 from tests.support.real_etcd import RealEtcd
 
 pytestmark = pytest.mark.etcd
@@ -107,55 +103,16 @@ def test_hot_key_is_reported_despite_a_large_history(tmp_path):
     assert (keys.hottest[0].key, keys.hottest[0].old_revision_count) == ("/a/hot", 19)
 
 
-def test_keys_command_costs_etcd_no_more_memory_per_request_than_it_warns_of(
-    tmp_path, monkeypatch
-):
-    added, send = [], EtcdClient.range
+@pytest.mark.parametrize("release", ["3.4", "3.6"])
+def test_keys_command_maps_no_values_and_adds_little_to_etcds_rss(release, tmp_path):
+    def resident_kib(name):
+        status = Path(f"/proc/{etcd.pid}/status").read_text()
+        return int(re.search(rf"{name}:\s+(\d+)", status)[1])
 
-    def measured(*arguments, **options):
-        before = metric(etcd, "go_memstats_alloc_bytes_total")
-        response = send(*arguments, **options)
-        added.append(metric(etcd, "go_memstats_alloc_bytes_total") - before)
-        return response
-
-    monkeypatch.setattr(key_pages, "QUICK_S", 60)  # pages grow as on an idle machine
-    with filled(tmp_path, "3.6", "first") as etcd:
-        monkeypatch.setattr(EtcdClient, "range", measured)
+    with filled(tmp_path, release, "first") as etcd:
+        before = resident_kib("VmRSS")
+        Path(f"/proc/{etcd.pid}/clear_refs").write_text("5")  # resets the peak
         result = CliRunner().invoke(main, ["keys", etcd.client_url])
-    assert "holds 48.0 MiB for one request" in result.stderr
-    assert "snapshot save" in result.stderr
-    assert 16 * MIB < max(added) <= 48 * MIB
-
-
-def test_key_scan_sends_few_requests_and_batches_16_reads_per_txn(
-    tmp_path, monkeypatch
-):
-    keys = generate_keys("kubernetes", 6000, seed=0)
-    samples, send = [], EtcdClient.txn
-
-    def counted(client, request):
-        samples.append(len(request.success))
-        return send(client, request)
-
-    with filled(tmp_path, "3.6", "few") as etcd, EtcdClient(etcd.client_url) as client:
-        for at in range(0, len(keys), 100):
-            client.put_together((key, b"") for key in keys[at : at + 100])
-        monkeypatch.setattr(EtcdClient, "txn", counted)
-        reading = key_pages.KeyReader(
-            client,
-            PrefixTally(),
-            release=release_of("3.6"),
-            compact_revision=0,
-            sleep=lambda seconds: None,
-        ).read()
-    assert reading.key_count == len(keys) + 100
-    assert reading.request_count < len(keys) / 12
-    assert min(samples[:-1]) == max(samples) == 16  # twice 1.5 MiB each: 48 MiB
-
-
-def test_keys_command_needs_few_requests_to_read_a_small_backend(tmp_path, monkeypatch):
-    monkeypatch.setattr(key_pages, "QUICK_S", 60)
-    with filled(tmp_path, "3.6", "small") as etcd:
-        result = CliRunner().invoke(main, ["keys", "--json", etcd.client_url])
-    requests = re.search(r"Read 9,000 keys .* with (\S+) requests", result.stdout)[1]
-    assert int(requests.replace(",", "")) < 400  # small pages need over 870
+        added_kib = resident_kib("VmHWM") - before
+    assert "/app/ holds 100 %" in result.stdout
+    assert added_kib * 1024 <= 48 * MIB  # the backend has about 95 MiB

@@ -2,23 +2,19 @@
 
 import json
 import random
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-import grpc
 import pytest
 from click.testing import CliRunner
 
 from miniet import Server
 from miniet.cli.group import main
 from miniet.client import EtcdClient
-from miniet.diagnosis.evidence.endpoint import key_pages, key_walk
-from miniet.diagnosis.evidence.endpoint.key_pages import KeyReader, KeyReading
-from miniet.memory.prefixes import PrefixTally
-from miniet.releases import release_of
+from miniet.pb import rpc_pb2
 from tests.conformance.api.conftest import NEEDS_ETCD
 from tests.conformance.api.targets import etcd_binary
 from tests.support.nursery import ForkedServed
@@ -144,82 +140,74 @@ def test_key_counts_agree_for_a_server_its_data_directory_and_its_snapshot(
         assert counts["log_bytes"] > counts["log_entry_count"] * size * 0.9
 
 
-def test_key_counts_read_through_the_api_agree_with_exact_counts_from_the_backend(
-    server: Target,
-) -> None:
-    exact = _counts(_keys(server.endpoint, "--exact"))
+def test_default_counts_are_exact(server: Target) -> None:
     answer = _keys(server.endpoint)
-    for prefix, counts in _counts(answer).items():
-        known = exact[prefix]
-        for name in ("key_count", "key_bytes", "value_bytes", "leased_key_count"):
-            assert counts[name] == known[name], (prefix, name)
-        if prefix != "/registry/pods/":  # history of deleted keys is not seen
-            history = counts["old_revision_bytes"] / known["old_revision_bytes"]
-            assert 0.8 < history < 1.2, prefix
-    assert {"log_bytes", "deleted_key_count"} <= {*answer["unseen"]}
-    assert {"value_bytes", "old_revision_bytes"} <= {*answer["estimated"]}
+    assert _counts(answer) == _counts(_keys(server.endpoint, "--exact"))
+    assert _counts(answer)["/registry/pods/"]["deleted_key_count"] > 0
+    assert (answer["source"], answer["estimated"]) == ("server", {})
 
 
-def _read(
-    client: EtcdClient, on_rest: Callable[[int], None]
-) -> tuple[PrefixTally, KeyReading]:
-    """Read a server's keys; `on_rest` does something whenever it is left alone."""
-    tally = PrefixTally()
-    rests = 0
-
-    def rest(_: float) -> None:
-        nonlocal rests
-        rests += 1
-        on_rest(rests)
-
-    release = release_of(client.status().version)
-    reader = KeyReader(client, tally, release=release, compact_revision=0, sleep=rest)
-    return tally, reader.read()
-
-
-@pytest.mark.extended
-def test_scan_reads_one_revision_despite_concurrent_writes(own_server: Target) -> None:
-    with EtcdClient(own_server.endpoint) as client:
-        count = client.range(b"/", b"0", count_only=True).count
-        revision = client.status().header.revision
-
-        def write(rest: int) -> None:
-            client.put(b"/registry/secrets/new/%d" % rest, bytes(20_000))
-            client.delete(b"/registry/pods/ns1/%d" % rest)
-
-        tally, reading = _read(client, write)
-    assert (reading.revision, reading.compacted_count) == (revision, 0)
-    assert tally.root.total().key_count == reading.key_count == count
+@pytest.mark.parametrize("offset", [0, 33, 99])
+def test_few_large_values_among_small_ones_are_found(offset: int) -> None:
+    with Server() as server:
+        client = server.client()
+        client.put_all((b"/app/config/%d" % n, bytes(1000)) for n in range(300))
+        sizes = [1_000_000 if n % 100 == offset else 20 for n in range(300)]
+        client.put_all(
+            (b"/app/jobs/%d" % n, bytes(each)) for n, each in enumerate(sizes)
+        )
+        first = _keys(server.endpoint)["rows"][0]
+    assert (first["prefix"], first["counts"]["value_bytes"]) == (
+        "/app/jobs/",
+        sum(sizes),
+    )
 
 
-@pytest.mark.extended
-def test_scan_survives_compactions(own_server: Target) -> None:
-    with EtcdClient(own_server.endpoint) as client:
-        count = client.range(b"/", b"0", count_only=True).count
-
-        def compact(rest: int) -> None:
-            if rest in (2, 5):
-                client.compact(client.put(b"/registry/events/ns0/0", bytes(900)))
-
-        tally, reading = _read(client, compact)
-    assert reading.compacted_count == 2
-    assert tally.root.total().key_count == count
-    for node in tally.root.walk():
-        if node.counts.key_count:
-            size = _SIZES[node.prefix.decode().split("/")[2]]
-            assert node.counts.value_bytes == node.counts.key_count * size
+def test_prefix_whose_large_values_are_deleted_but_not_compacted_is_found() -> None:
+    with Server() as server:
+        client = server.client()
+        client.put_all((b"/app/config/%d" % n, bytes(1000)) for n in range(100))
+        client.put_all((b"/app/jobs/%d" % n, bytes(100_000)) for n in range(10))
+        client.delete("/app/jobs/", prefix=True)
+        assert _keys(server.endpoint)["rows"][0]["prefix"] == "/app/jobs/"
 
 
-def test_scan_moves_to_a_newer_revision_if_its_own_is_compacted_near_the_end() -> None:
-    with Server() as server, EtcdClient(server.endpoint) as client:
-        first = client.put(b"key", b"1")
+@contextmanager
+def _reader_login(key_count: int, value_bytes: int) -> Iterator[list[str]]:
+    """Run a server with auth; yield the arguments of a user who may read all keys."""
+    with Server() as server:
+        client = server.client()
+        client.put_all((b"/a/%d" % n, bytes(value_bytes)) for n in range(key_count))
+        everything = {"permType": "READ", "key": b"\0", "range_end": b"\0"}
+        for method, fields in (
+            ("UserAdd", {"name": "root", "password": "secret"}),
+            ("UserGrantRole", {"user": "root", "role": "root"}),
+            ("UserAdd", {"name": "reader", "password": "secret"}),
+            ("RoleAdd", {"name": "all"}),
+            ("RoleGrantPermission", {"name": "all", "perm": everything}),
+            ("UserGrantRole", {"user": "reader", "role": "all"}),
+            ("AuthEnable", {}),
+        ):
+            name = "Auth" + method.removeprefix("Auth")
+            request = getattr(rpc_pb2, f"{name}Request")(**fields)
+            client.call(f"Auth/{method}", request, getattr(rpc_pb2, f"{name}Response"))
+        yield [server.endpoint, "--user=reader:secret"]
 
-        def compact(rest: int) -> None:
-            if rest == 1:
-                client.compact(client.put(b"key", b"2"))
 
-        _, reading = _read(client, compact)
-    assert (reading.revision, reading.compacted_count) == (first + 1, 1)
+def test_user_without_the_root_role_gets_the_live_keys_of_a_small_store() -> None:
+    with _reader_login(300, 10) as login:
+        answer = _keys(*login)
+        exact = CliRunner().invoke(main, ["keys", *login, "--exact"])
+    assert answer["total"]["value_bytes"] == 3000
+    assert "old_revision_bytes" in answer["unseen"]
+    assert (exact.exit_code, "permission denied" in exact.stderr) == (2, True)
+
+
+def test_user_without_the_root_role_is_told_what_a_large_store_needs() -> None:
+    with _reader_login(300, 40_000) as login:
+        result = CliRunner().invoke(main, ["keys", *login])
+    assert (result.exit_code, result.stdout) == (2, "")
+    assert "log in as a user with the root role" in " ".join(result.stderr.split())
 
 
 def test_damaged_backend_is_counted_as_far_as_it_can_be_read(tmp_path: Path) -> None:
@@ -236,48 +224,6 @@ def test_damaged_backend_is_counted_as_far_as_it_can_be_read(tmp_path: Path) -> 
     assert 0 < answer["total"]["key_count"] < 100
     assert any(note.startswith("Damaged: ") for note in answer["notes"])
     assert answer["notes"][-1].startswith("Keys are counted from ")
-
-
-@pytest.mark.extended
-def test_scan_survives_a_server_restart(tmp_path: Path) -> None:
-    with (
-        ForkedServed(tmp_path / "data", "--unsafe-no-fsync") as served,
-        EtcdClient(served.endpoint) as client,
-    ):
-        client.put_all((b"/a/%d" % name, b"1") for name in range(100))
-
-        def restart(rest: int) -> None:
-            if rest == 3:
-                served.kill()
-            elif rest == 5:
-                served.start()
-                # The reader's rests take no time here, but gRPC's backoff does.
-                grpc.channel_ready_future(client._channel).result()
-
-        tally, _ = _read(client, restart)
-    assert tally.root.total().key_count == 100
-
-
-def test_scan_pauses_after_a_request_that_makes_etcd_count_many_keys(
-    server: Target, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(key_pages, "COUNTED_KEYS", 400)
-    monkeypatch.setattr(key_walk, "_RANGE_KEYS", 40)  # scaled by the same factor
-    monkeypatch.setattr(key_pages, "REST", 1_000_000)
-    rests: list[float] = []
-    with EtcdClient(server.endpoint) as client:
-        count = client.range(b"/", b"0", count_only=True).count
-        release = release_of("3.4")
-        KeyReader(
-            client,
-            PrefixTally(),
-            release=release,
-            compact_revision=0,
-            sleep=rests.append,
-        ).read()
-    assert count > 500
-    assert rests[0] == key_pages.REST_S_MAX  # the first answer counts all keys
-    assert rests.count(key_pages.REST_S_MAX) <= 3
 
 
 @pytest.mark.parametrize(

@@ -87,8 +87,8 @@ def test_compaction_shrinks_the_index_but_reads_values_only_when_emulating_3_6(
         assert counts(etcd).backend_read_bytes == 0
         client.compact(21, physical=True)
         now = counts(etcd)
-    assert now.index_cut_revision_count == 19
-    assert now.index_compacted_revision_count == now.index_revision_count == 1
+    assert now.index_revision_count == 1
+    assert now.index_array_bytes == 48 + 32 * 16  # etcd keeps the array of revisions
     assert (now.backend_read_bytes > 20_000) == (release == "3.6")
 
 

@@ -31,12 +31,14 @@ def test_server_reports_the_same_sizes_and_estimates_as_the_node():
         with load(node):
             expected = node.memory()
     tracemalloc.stop()
+    del node  # beside it, the server would only estimate its sizes
     with miniet.Server(emulate="3.5") as server:
         client = server.client()
         tracemalloc.start()
         with load(client):
             sizes = server.memory()
     assert [name for name in sizes if name != "rest of the server"] == [*expected]
+    assert (sizes.is_estimate, expected.is_estimate) == (False, False)
     assert 0 < sizes["rest of the server"] < MIB
     for name in ("raft log", "keyIndex", "lease heap", "backend"):
         assert sizes[name] == pytest.approx(expected[name], rel=0.2), name
@@ -52,24 +54,28 @@ def test_server_rounds_each_raft_entry_up_to_its_size_class():
         assert etcd.memory().etcd["raft log"] == pytest.approx(50 * 40 * KIB, rel=0.01)
 
 
-@pytest.mark.parametrize("start_over", [miniet.Server.reset, miniet.Server.restart])
-def test_only_a_second_compaction_adds_the_note_on_the_key_index(start_over):
-    def has_note():
-        sizes = etcd.memory()
-        printed = [str(sizes), str(sizes.etcd), str(pickle.loads(pickle.dumps(sizes)))]
-        (found,) = {"far too low" in each and "ToyNode" in each for each in printed}
-        return found
-
-    with miniet.Server() as etcd:
+@pytest.mark.parametrize("other_kind", [miniet.ToyNode, miniet.Server])
+@pytest.mark.parametrize("kind", [miniet.ToyNode, miniet.Server])
+def test_member_beside_another_gives_its_own_sizes_as_estimates(kind, other_kind):
+    with kind() as idle, other_kind() as busy:
+        writer = busy.client() if other_kind is miniet.Server else busy
         tracemalloc.start()
-        for _ in range(2):
-            assert not has_note()
-            etcd.compact(etcd.client().put("key", "value"))
-            assert not has_note()
-            etcd.compact(etcd.client().put("key", "value"))
-            assert has_note()
-            start_over(etcd)
-            tracemalloc.start()
+        for _ in range(20):
+            writer.put("key", bytes(100 * KIB))
+        of_idle, of_busy = idle.memory(), pickle.loads(pickle.dumps(busy.memory()))
+    assert of_idle["raft log"] < 10 * KIB
+    assert of_busy["raft log"] == pytest.approx(2000 * KIB, rel=0.01)
+    assert of_idle.is_estimate
+    assert str(of_busy).split()[:5] == ["raft", "log", "~2.0", "MiB", "heap"]
+
+
+def test_stopped_or_restarted_server_does_not_turn_sizes_into_estimates():
+    with miniet.Server() as stopped:
+        stopped.load({"key": "value"})
+    with miniet.Server() as etcd:
+        etcd.restart()
+        tracemalloc.start()
+        assert not etcd.memory().is_estimate
 
 
 def test_restart_without_a_data_dir_keeps_the_entries_since_the_last_snapshot():

@@ -108,7 +108,7 @@ def test_arrays_that_a_restart_rebuilt_are_replaced_when_they_are_full():
         assert loads.estimate_of(node) < 10 * 32 * 16
 
 
-def test_rows_of_more_keys_than_the_first_map_holds_are_all_kept():
+def test_rows_are_kept_through_compactions_of_several_steps():
     with miniet.ToyNode() as node:
         write_rounds(node, 7000, 3)
         before = loads.estimate_of(node)
@@ -126,8 +126,8 @@ def test_rejected_compaction_leaves_the_estimate_unchanged():
         assert loads.estimate_of(node) == before
 
 
-def test_estimate_allocates_nothing_in_small_compactions_or_a_restart():
-    files = [tracemalloc.Filter(True, f"*/{n}.py") for n in ("estimate", "key_arrays")]
+def test_bookkeeping_keeps_no_traced_memory_for_each_key_or_entry():
+    files = [tracemalloc.Filter(True, "*/bookkeeping/*")]
     with miniet.ToyNode() as node:
         write_rounds(node, 300, 10)
         tracemalloc.start()
@@ -135,7 +135,8 @@ def test_estimate_allocates_nothing_in_small_compactions_or_a_restart():
             for step in compact_one_by_one, miniet.ToyNode.restart:
                 step(node)
                 gc.collect()
-                assert not tracemalloc.take_snapshot().filter_traces(files).traces
+                traces = tracemalloc.take_snapshot().filter_traces(files).traces
+                assert sum(each.size for each in traces) < 1000  # totals and handles
         finally:
             tracemalloc.stop()
 

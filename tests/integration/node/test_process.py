@@ -249,7 +249,8 @@ def test_memory_table_mentions_another_node_until_that_node_is_garbage_collected
         with ToyNode() as old:
             old.put("key", bytes(1 << 20))
         node = ToyNode()
-        assert "1 other node" in str(node.memory()).splitlines()[-1]
+        assert "another node" in str(node.memory())
+        assert node.memory()["raft log"] < 1000
         assert node.memory().etcd["raft log"] < 1000
         old.cycle = old
         del old

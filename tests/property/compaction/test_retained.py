@@ -26,7 +26,7 @@ def test_retained_records_and_counts_match_the_model(case):
     left = retained_names(*run.rule)
     assert stored_revisions(run.store) == left
     assert statistics.compaction_deleted_total == len(run.model.changes()) - len(left)
-    assert statistics.index_compacted_revision_count == len(left)
+    assert statistics.index_revision_count == len(left)
     assert (statistics.compaction_count, statistics.compaction_keep_count) == (0, 0)
 
 

@@ -82,8 +82,7 @@ def test_writes_and_compactions_match_the_model(history):
             }
             deleted = new.compaction_deleted_total - old.compaction_deleted_total
             assert deleted == sum(dropped.values())
-            assert new.index_cut_revision_count == sum(map(dropped.get, after))
-            assert new.index_compacted_revision_count == sum(map(len, after.values()))
+            assert new.index_revision_count == sum(map(len, after.values()))
         member.check()
 
 

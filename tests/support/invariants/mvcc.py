@@ -122,12 +122,6 @@ def _check_store(store: Store) -> None:
     _check_newest(indexed, store.current_revision, "the store's revision")
     _check_marks(store)
     check_key_logs(index, store.finished_compact_revision)
-    is_compacting = any(job.is_inside_index for job in store._compactions)
-    if not is_compacting and index.compacted_revision_count > index.revision_count:
-        raise InvariantError(
-            f"the index has shrunk from {index.compacted_revision_count} to "
-            f"{index.revision_count} revisions without a compaction"
-        )
     _check_records(store, indexed)
 
 

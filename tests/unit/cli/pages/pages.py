@@ -77,18 +77,21 @@ def _diagnosed(
 
 
 def _keys() -> str:
-    page = keys_page(records.prefix_table(), title="Keys of etcd 3.5", profile="3.5")
+    page = keys_page(
+        records.prefix_table(), records.capture_of_files("3.5"), "Keys of etcd 3.5"
+    )
     return text.write(page)
 
 
 def _keys_of_running_etcd() -> str:
     table = records.prefix_table(
         is_divided=True,
-        unseen=("deleted_key_count", "deleted_key_bytes", "log_bytes"),
-        estimated={"value_bytes": "one value in 32"},
+        unseen=("log_bytes",),
     )
-    notes = ["114,913 keys at revision 7, read in 20 s."]
-    page = keys_page(table, title="Keys of etcd 3.7.1", profile="3.7.1", notes=notes)
+    notes = ["For the raft log, run this command on the server's data directory."]
+    page = keys_page(
+        table, records.capture_of_files("3.7.1"), "Keys of etcd 3.7.1", notes=notes
+    )
     return text.write(page)
 
 

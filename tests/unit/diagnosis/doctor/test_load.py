@@ -119,7 +119,7 @@ def test_raft_log_estimate_ignores_small_entries_before_and_after_the_writes(
     [
         (512, "so you can keep it."),
         (320, "so you can keep it if you set the lower GOMEMLIMIT"),
-        (200, "is enough for now; raise it to 288 MiB if this traffic is typical."),
+        (200, "is enough for now; raise it to 272 MiB if this traffic is typical."),
         (100, "leaves little reserve, so raise it."),
     ],
 )

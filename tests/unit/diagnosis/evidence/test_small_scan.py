@@ -6,6 +6,7 @@ import pytest
 
 from miniet.common.units import MIB
 from miniet.diagnosis.evidence.endpoint.small_scan import scan_keys
+from miniet.diagnosis.evidence.key_sizes import KeyTally
 from miniet.pb import rpc_pb2
 from miniet.probe.flags import Settings
 from miniet.probe.metrics import Metrics
@@ -31,6 +32,6 @@ def test_scan_reads_at_most_8_mib_of_adjacent_large_values(small_count):
         settings=Settings({}, False),
         metrics=Metrics(""),
     )
-    keys = scan_keys(server, scraped(keys=len(store), db=60).capture)
+    keys = scan_keys(server, scraped(keys=len(store), db=60).capture, KeyTally())
     assert MIB < sum(sent) <= 8 * MIB
     assert not keys.is_complete

@@ -6,6 +6,7 @@ from miniet.diagnosis.pages.prefixes import keys_page
 from miniet.memory.prefix_table import table_of
 from miniet.memory.prefixes import PrefixTally
 from miniet.report import text
+from tests.support.report_records import capture_of_files
 
 MIB = 1 << 20
 
@@ -18,7 +19,7 @@ def _verdict(held: dict[bytes, dict[str, int]]) -> str:
         row.key_count += 1
         for name, count in counts.items():
             setattr(row, name, getattr(row, name) + count)
-    page = text.write(keys_page(table_of(tally), title="Keys", profile="3.5"))
+    page = text.write(keys_page(table_of(tally), capture_of_files("3.5"), "Keys"))
     return " ".join(page.split("\n\n")[1].split())
 
 

@@ -17,6 +17,8 @@ from tests.unit.memory.datadir.conftest import counts_of_start
 # What a member gets when it is elected, and `counts_of_start` does not wait for that.
 ELECTED = {"lease_heap_element_count"}
 
+ARRAYS = "index_array_bytes"
+
 
 def seen(capture: Capture, *but: str) -> dict[str, int]:
     unseen = {*capture.unseen, *ELECTED, *but}
@@ -42,7 +44,10 @@ def test_counts_read_from_files_match_those_of_a_server_started_on_the_files(
     data_dir = make_member(snapshot_count=snapshot_count)
     capture = read(data_dir)
     started = counts_of_start(data_dir).to_json()
-    assert seen(capture) == {name: started[name] for name in seen(capture)}
+    exact = {name: count for name, count in seen(capture).items() if name != ARRAYS}
+    assert exact == {name: started[name] for name in exact}
+    least, most = capture.bounds[ARRAYS]
+    assert least <= started[ARRAYS] <= most <= 1.25 * least
     assert capture.counts.lease_heap_element_count == capture.counts.lease_count == 3
     assert not capture.estimated
     assert (capture.counts.raft_snapshot_index > 0) == (snapshot_count == 100)

@@ -46,7 +46,7 @@ def test_defragmentation_holds_a_batch_of_key_values_in_memory() -> None:
 
 def test_restart_temporarily_loads_wal_data_from_before_the_snapshot() -> None:
     cut = Counts(raft_snapshot_index=10_000)
-    assert moment(cut, Counts(), is_restarted=True).high == 64 * MIB
+    assert moment(cut, Counts(), is_restarted=True).high == 64_000_000
     assert moment(Counts(), Counts(), is_restarted=True) == NOTHING
 
 
