@@ -149,6 +149,10 @@ def next_capacity(
     return (size_class(size + header, go) - header) // item_bytes
 
 
+_SMALL_ITEMS = 32
+"""Arrays with fewer items are replaced so often that their growth is precomputed."""
+
+
 class Slices:
     """The arrays of Go slices of one type that grow by single appends.
 
@@ -160,6 +164,7 @@ class Slices:
 
     def __init__(self, item_bytes: int, go: Go, has_pointers: bool) -> None:
         self._item_bytes, self._go, self._has_pointers = item_bytes, go, has_pointers
+        self._small = [self._grown(full) for full in range(_SMALL_ITEMS)]
         self._arrays = [(0, 0)]
         while self._arrays[-1][1] < 1 << 32:
             self._arrays.append(self.replaced(self._arrays[-1][1]))
@@ -174,6 +179,9 @@ class Slices:
 
     def replaced(self, full: int) -> tuple[int, int]:
         """Return the new array after an append to a full slice of `full` items."""
+        return self._small[full] if full < _SMALL_ITEMS else self._grown(full)
+
+    def _grown(self, full: int) -> tuple[int, int]:
         item_bytes, go = self._item_bytes, self._go
         capacity = next_capacity(full, full + 1, item_bytes, go, self._has_pointers)
         return size_class(item_bytes * capacity, go), capacity

@@ -19,11 +19,14 @@ from contextlib import contextmanager
 from itertools import islice
 
 from miniet.common.steps import Steps
-from miniet.memory.bookkeeping.untraced import Row, Rows
+from miniet.memory.bookkeeping.untraced import Rows
 from miniet.memory.etcd_sizes import GENERATION_BYTES, REVISION_BYTES
-from miniet.memory.go_sizes import Go, slices_of
+from miniet.memory.go_sizes import Go, Slices, slices_of
 from miniet.mvcc import KeyIndex, TreeIndex, packed
 
+type Row = tuple[int, ...]
+
+_REVISIONS, _GENERATIONS = 0, 2
 _NEVER_CUT: Row = (0, 0, 0, 0)
 """A key's row describes the two arrays that a compaction can cut:
 
@@ -67,7 +70,7 @@ class KeyArrays:
     def on_put(self, entry: KeyIndex) -> None:
         length = packed.count(entry.revisions)
         if length != entry.version and not entry.closed:
-            self._append(entry, length)
+            self._append(self._revisions, length, self._row(entry), _REVISIONS)
         elif added_bytes := self._revisions.added_bytes.get(length):
             is_new = length == 1 and not entry.closed
             self.size_bytes += added_bytes + is_new * GENERATION_BYTES
@@ -75,7 +78,12 @@ class KeyArrays:
     def on_delete(self, entries: Sequence[KeyIndex]) -> None:
         for entry in entries:
             length = packed.count(entry.revisions) + 1  # with the tombstone
-            self._append(entry, length, entry.generation_count + 1)
+            row = self._row(entry)
+            # A compaction cuts only the oldest generation.
+            newest = None if entry.closed else row
+            self._append(self._revisions, length, newest, _REVISIONS)
+            generation_count = entry.generation_count + 1
+            self._append(self._generations, generation_count, row, _GENERATIONS)
 
     @contextmanager
     def compacting(self, index: TreeIndex, start: bytes, limit: int) -> Iterator[None]:
@@ -96,29 +104,25 @@ class KeyArrays:
         if len(entries) <= limit:
             self._tables = (new,)
 
-    def _append(self, entry: KeyIndex, length: int, generation_count: int = 0) -> None:
-        """Count one append to a key's newest generation.
+    def _row(self, entry: KeyIndex) -> memoryview | None:
+        for table in self._tables:
+            if row := table.get(entry):
+                return row
+        return None
+
+    def _append(
+        self, slices: Slices, length: int, row: memoryview | None, at: int
+    ) -> None:
+        """Count an append that brings a slice to `length` items.
 
         Args:
-            length: the new length of that generation.
-            generation_count: the key's new number of generations, if it gains one.
+            row, at: the key's row, and where in it this slice's array is described.
         """
-        table, row = None, _NEVER_CUT
-        for table in self._tables:
-            if (row := table.get(entry) or _NEVER_CUT) is not _NEVER_CUT:
-                break
-        before = row
-        if entry.closed or not row[0]:
-            self.size_bytes += self._revisions.added_bytes.get(length, 0)
-        elif length > row[1]:
-            row = *self._revisions.replaced(row[1]), *row[2:]
-        if not row[2]:
-            self.size_bytes += self._generations.added_bytes.get(generation_count, 0)
-        elif generation_count > row[3]:
-            row = *row[:2], *self._generations.replaced(row[3])
-        if table and row is not before:
-            self.size_bytes += row[0] + row[2] - before[0] - before[2]
-            table.put(entry, row)
+        if row is None or not (old_bytes := row[at]):
+            self.size_bytes += slices.added_bytes.get(length, 0)
+        elif length > row[at + 1]:
+            row[at], row[at + 1] = slices.replaced(row[at + 1])
+            self.size_bytes += row[at] - old_bytes
 
     def _cut(self, entry: KeyIndex, row: Row, lengths: list[int]) -> Row:
         """Return the row of a key that was just compacted.

@@ -112,4 +112,4 @@ class LogSizes:
 
 
 def _new_totals(count: int) -> memoryview:
-    return memoryview(untraced(count * _TOTAL_BYTES)).cast("Q")
+    return untraced(count * _TOTAL_BYTES).cast("Q")

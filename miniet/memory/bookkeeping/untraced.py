@@ -3,17 +3,14 @@
 import mmap
 from struct import Struct
 
-type Row = tuple[int, ...]
-
-_SLOT = Struct("Q4I")  # the `id` of an object, and its row
+_ROW = Struct("4I")
+_ID_BYTES = 8
 _EMPTY, _REMOVED = 0, 1  # no object has these IDs
-_SCATTER = 2_654_435_761
-"""Multiplying by this prime spreads out the IDs of adjacent objects."""
 
 
-def untraced(size_bytes: int) -> mmap.mmap:
+def untraced(size_bytes: int) -> memoryview:
     """Return zeroed memory that a forked child does not share."""
-    return mmap.mmap(-1, size_bytes, access=mmap.ACCESS_COPY)
+    return memoryview(mmap.mmap(-1, size_bytes, access=mmap.ACCESS_COPY))
 
 
 class Rows:
@@ -25,33 +22,33 @@ class Rows:
     """
 
     def __init__(self, count_max: int) -> None:
-        self._slot_count = 3 * count_max // 2 + 1
-        self._slots = untraced(self._slot_count * _SLOT.size)
+        # IDs are multiples of 16, so only an odd number of slots spreads them out.
+        self._slot_count = (3 * count_max // 2 + 1) | 1
+        self._ids = untraced(self._slot_count * _ID_BYTES).cast("Q")
+        self._numbers = untraced(self._slot_count * _ROW.size).cast("I")
 
-    def get(self, owner: object) -> Row | None:
-        """Return an object's row, or None."""
-        slot = self._find(owner)[1]
-        return slot[1:] if slot[0] else None
+    def get(self, owner: object) -> memoryview | None:
+        """Return an object's row as a writable view, or None if it has none."""
+        slot = self._find(id(owner))
+        return self._numbers[4 * slot : 4 * slot + 4] if self._ids[slot] else None
 
-    def put(self, owner: object, row: Row) -> None:
+    def put(self, owner: object, row: tuple[int, ...]) -> None:
         """Add or replace an object's row."""
-        _SLOT.pack_into(self._slots, self._find(owner)[0], id(owner), *row)
+        slot = self._find(id(owner))
+        self._ids[slot] = id(owner)
+        _ROW.pack_into(self._numbers, slot * _ROW.size, *row)
 
-    def pop(self, owner: object) -> Row | None:
+    def pop(self, owner: object) -> tuple[int, ...] | None:
         """Remove an object's row, and return it; None if it has none."""
-        offset, slot = self._find(owner)
-        if not slot[0]:
+        slot = self._find(id(owner))
+        if not self._ids[slot]:
             return None
-        _SLOT.pack_into(self._slots, offset, _REMOVED, *slot[1:])
-        return slot[1:]
+        self._ids[slot] = _REMOVED
+        return _ROW.unpack_from(self._numbers, slot * _ROW.size)
 
-    def _find(self, owner: object) -> tuple[int, Row]:
-        """Return the offset and contents of an object's slot, or of a free slot."""
-        wanted = id(owner)
-        position = wanted * _SCATTER >> 16
-        while True:
-            offset = position % self._slot_count * _SLOT.size
-            slot = _SLOT.unpack_from(self._slots, offset)
-            if slot[0] == wanted or slot[0] == _EMPTY:
-                return offset, slot
-            position += 1
+    def _find(self, wanted: int) -> int:
+        """Return the slot with this ID, or else the free slot where it belongs."""
+        slot = wanted % self._slot_count
+        while (found := self._ids[slot]) != wanted and found != _EMPTY:
+            slot = (slot + 1) % self._slot_count
+        return slot
