@@ -39,8 +39,9 @@ class Past:
     """Whether the backend was defragmented since the startup."""
     unread_event_count: int = 0
     unread_event_bytes: int = 0
-    """Size of the events that etcd would already have read from the backend for slow
-    watchers, but that miniet has not read yet."""
+    """How many more events etcd would hold for slow watchers, and their size. etcd
+    reads further ahead than miniet. Negative if it shares events that miniet read once
+    for each watcher."""
     simulated_mapped_bytes: int | None = None
     """The bytes of the backend file that a real etcd would have resident. None unless
     `miniet explore` has simulated this size for all requests so far."""

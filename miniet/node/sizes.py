@@ -1,13 +1,12 @@
 """Builds the result of `ToyNode.memory` from the node's counts and watch streams."""
 
 import gc
-from collections import defaultdict
 from dataclasses import replace
-from itertools import chain
-from operator import attrgetter
 
 from miniet.backend.backend import Backend
+from miniet.common.steps import finish
 from miniet.memory.bookkeeping import member_count
+from miniet.memory.bookkeeping.unread_events import kept_steps, unread_batches
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
 from miniet.memory.estimate import whole_bytes
@@ -20,7 +19,7 @@ from miniet.memory.structures import (
     named_sizes,
     traced_sizes,
 )
-from miniet.watch import WatchableStore
+from miniet.watch import EventBatch, WatchableStore
 
 _WINDOW_BYTES = 64 << 10
 """HTTP/2's initial window: what etcd can send on a stream that nobody reads."""
@@ -38,15 +37,16 @@ def sizes_of(
     if (mapped_bytes := read_mapped_bytes(backend.path)) is not None:  # only on Linux
         sizes["mapped backend"] = mapped_bytes
 
-    encoded_bytes, events = _unread(watchers)
-    counts = replace(counts, held_event_count=len(events), held_event_bytes=sum(events))
+    encoded_bytes, queued = _unread(watchers)
+    count, size_bytes = finish(kept_steps(watchers, queued))
+    counts = replace(counts, held_event_count=count, held_event_bytes=size_bytes)
     capture = Capture(label="", time_s=0, product="", profile=release, counts=counts)
     in_etcd = etcd_sizes(capture)
     in_etcd["watchers"] += encoded_bytes
     return NodeSizes(sizes, in_etcd, is_shared)
 
 
-def _unread(watchers: WatchableStore) -> tuple[int, list[int]]:
+def _unread(watchers: WatchableStore) -> tuple[int, list[EventBatch]]:
     """Work out what etcd would hold for the responses that no client has read.
 
     gRPC sends until the client's flow-control window is full, and then queues a little
@@ -54,21 +54,15 @@ def _unread(watchers: WatchableStore) -> tuple[int, list[int]]:
     frees an event once every stream has encoded it.
 
     Returns:
-        The bytes of the encoded responses, and the size of each event that etcd keeps.
+        The bytes of the encoded responses, and the batches that stay in the queues.
     """
-    encoded_bytes = 0
-    kept = [each for batches in watchers.victims.values() for each in batches.values()]
-    for stream in watchers.streams():
+    encoded_bytes, queued = 0, []
+    for batches in unread_batches(watchers):
         offset, is_blocked = 0, False
-        for batch in (each[2] for each in stream.outbox if isinstance(each, tuple)):
+        for batch in batches:
             if not is_blocked and offset + batch.byte_count > _WINDOW_BYTES:
                 encoded_bytes += batch.byte_count
             if is_blocked := offset >= _WINDOW_BYTES + SEND_QUOTA_BYTES:
-                kept.append(batch)
+                queued.append(batch)
             offset += batch.byte_count
-    # Watchers that catch up together in etcd share the events of one pass. The node
-    # serves each new watcher alone, so merge what they have read at the same revision.
-    passes = defaultdict[int, set[bytes]](set)
-    for batch in set(kept):
-        passes[batch.history_end].update(map(attrgetter("encoded"), batch.events))
-    return encoded_bytes, [*map(len, chain(*passes.values()))]
+    return encoded_bytes, queued

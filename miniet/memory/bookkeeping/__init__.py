@@ -1,8 +1,9 @@
 """Follows a member's writes, to know the sizes in etcd that counts alone do not show.
 
-    key_arrays   the arrays of the keyIndex, with what compactions leave in them
-    log_sizes    the data of the raft log, with what a restart reads back from the WAL
-    untraced     memory for these records that tracemalloc does not see
+    key_arrays      the arrays of the keyIndex, with what compactions leave in them
+    log_sizes       the raft log's data, with what a restart reads back from the WAL
+    untraced        memory for these records that tracemalloc does not see
+    unread_events   the events that slow watchers share in etcd
 
 The toy node and the server each have a `Bookkeeping`. Its statistics become fields of
 `Counts`, from which `miniet.memory.predict` computes etcd's memory.

@@ -7,12 +7,14 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from importlib import import_module
+from itertools import chain
 from typing import Protocol
 
 from miniet.clock import time
 from miniet.common.compiled import CompiledError
 from miniet.common.version import MINIET_VERSION
 from miniet.memory import tracing
+from miniet.memory.bookkeeping.unread_events import kept_steps, unread_batches
 from miniet.memory.capture import Capture, Past
 from miniet.memory.counts import Counts
 from miniet.memory.estimate import estimated_bytes
@@ -191,7 +193,11 @@ class MemoryReader:
     async def past(self) -> Past:
         """Return facts about past activity that are needed to predict etcd's memory."""
         statistics = self._member.statistics()
-        unread = await self._unread() if statistics.watch.victim_count else (0, 0)
+        watch = statistics.watch
+        is_behind = watch.victim_count or (
+            watch.pending_event_count > watch.pending_response_count
+        )
+        unread = await self._unread() if is_behind else (0, 0)
         return Past(
             is_defragmented=statistics.backend.defragment_count > 0,
             unread_event_count=unread[0],
@@ -255,10 +261,7 @@ class MemoryReader:
             pass
 
     async def _unread(self) -> tuple[int, int]:
-        """Estimate the count and bytes of the slow watchers' backlog of events.
-
-        etcd would have read these events into memory by now, but miniet has not.
-        """
+        """Return how many more events etcd would hold for watchers, and their bytes."""
         # Import on a thread, because the first import would block the event loop too
         # long.
         await in_thread(
@@ -268,9 +271,16 @@ class MemoryReader:
         from miniet.memory.inspection.live_watchers import WatcherScan
         from miniet.memory.inspection.selection import Selection
 
-        scan = WatcherScan(self._driver.engine.watch, Selection(None, False, 1))
-        await self._driver.run(scan.backlog_steps(backlog := Amount()))
-        return backlog.count, backlog.size_bytes
+        watch = self._driver.engine.watch
+        held = watch.statistics()
+        queued = [*chain(*unread_batches(watch))]
+        count, size_bytes = await self._driver.run(kept_steps(watch, queued))
+        scan = WatcherScan(watch, Selection(None, False, 1))
+        await self._driver.run(scan.backlog_steps(backlog := Amount(count, size_bytes)))
+        return (
+            backlog.count - held.held_event_count,
+            backlog.size_bytes - held.held_event_bytes,
+        )
 
     def _look(self) -> tuple[ProcessMemory | None, int | None]:
         return read_memory(self._path), connection_count(self._ports)
