@@ -21,3 +21,13 @@ def test_trace_shows_that_the_raft_log_keeps_compacted_values(tmp_path):
     command = [*trace, "--", sys.executable, "-c", PROGRAM]
     output = subprocess.check_output(command, text=True, cwd=tmp_path)
     assert re.search(r"raft log +\+3.0 MiB", output)
+
+
+@pytest.mark.traced
+@pytest.mark.extended
+def test_trace_estimates_nothing_if_no_client_connected(tmp_path):
+    free_port = "--listen-client-urls=http://127.0.0.1:0"
+    command = [sys.executable, "-m", "miniet", "trace", free_port, "--", "true"]
+    output = subprocess.check_output(command, text=True, cwd=tmp_path)
+    assert "No client connected" in output
+    assert "would grow" not in output

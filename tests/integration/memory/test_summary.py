@@ -185,6 +185,26 @@ def test_summary_does_not_count_recent_watchers_as_starting_at_an_old_revision()
     assert "1 watcher of /flag started at an old revision" in summary_of(load)
 
 
+def test_estimate_counts_a_few_large_revisions_in_a_long_replay():
+    with miniet.Server() as etcd:
+        client = etcd.client()
+        for number in range(2000):
+            client.put(f"/feed/{number}", bytes(MIB if number % 101 == 7 else 10))
+        client.put("/flag")
+        with etcd.trace_memory() as trace:
+            watch_from_the_start(client)
+    assert result_of(trace).usage.replay.heap_bytes == pytest.approx(20 * MIB, rel=0.02)
+
+
+def test_range_that_returns_nothing_is_not_given_a_size():
+    def load(etcd, client):
+        fill(client, "/pods/", 200)
+        for _ in range(3):
+            client.range("/pods/", prefix=True, min_mod_revision=10_000)
+
+    assert "returned no keys" in summary_of(load)
+
+
 def watch_from_the_start(client):
     with client.watch("/flag", start_revision=1) as events:
         next(events)

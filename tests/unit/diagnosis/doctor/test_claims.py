@@ -69,6 +69,17 @@ def test_report_without_findings_names_the_largest_component_and_key_prefix():
     ) in page(replace(scraped(db=190), keys=keys), is_brief=True)
 
 
+@pytest.mark.parametrize(
+    ("is_complete", "estimated"), [(False, ()), (True, ("value_bytes",))]
+)
+def test_report_names_no_prefix_that_only_a_sample_supports(is_complete, estimated):
+    counts = PrefixCounts(key_count=1000, value_bytes=190 * MIB)
+    rows = [PrefixRow(prefix="/registry/reports/", counts=counts)]
+    table = PrefixTable(rows=rows, total=counts, estimated=estimated)
+    keys = replace(KeyTally().facts(), prefixes=table, is_complete=is_complete)
+    assert "/registry/" not in page(replace(scraped(db=190), keys=keys))
+
+
 def test_unchecked_page_cache_is_a_note_and_other_unchecked_rules_stay_on_top():
     top, _, rest = page(scraped(), is_brief=True).partition(" RSS ")
     assert "Not checked, for lack of data: alarms" in top

@@ -1,0 +1,186 @@
+"""Every route gives one figure for etcd's structures, or a range that contains it."""
+
+import tracemalloc
+from contextlib import ExitStack
+from functools import partial
+from types import SimpleNamespace
+
+import pytest
+
+import miniet
+from miniet.client import SlowClient
+from miniet.common.units import KIB, MIB
+from miniet.diagnosis.evidence import collect
+from miniet.memory.inspection.files import inspect_files
+from miniet.memory.inspection.selection import Selection
+from miniet.memory.predict import predict_capture
+from miniet.memory.structures import ON_HEAP
+from tests.integration.node import compaction_loads as loads
+from tests.support.binaries import find_binary
+from tests.support.go_heap import EXACT_PROFILE, live_heap
+from tests.support.served import wait_until
+
+pytestmark = pytest.mark.traced
+ETCD = find_binary("etcd", "3.6")
+needs_etcd = pytest.mark.skipif(ETCD is None, reason="no etcd 3.6")
+
+
+def in_etcd(member):
+    tracemalloc.start()  # `memory` requires it, but the writes need not be traced
+    try:
+        return member.memory().etcd
+    finally:
+        tracemalloc.stop()
+
+
+def calls_of(server):
+    client = server.client()
+    return SimpleNamespace(
+        txn=client.txn,
+        compact=partial(client.compact, physical=True),
+        restart=server.restart,
+    )
+
+
+def sizes_in_files(data_dir):
+    found = inspect_files(data_dir, Selection.of(None, False, 1))
+    return {"raft log": found.raft_log.size, "keyIndex": found.index.size}
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_server_and_its_inspection_give_the_figures_of_the_node(seed):
+    play = partial(loads.play_with_window, seed, 6000)
+    with miniet.ToyNode() as node:
+        play(node)
+        expected = in_etcd(node)
+    with miniet.Server() as server:
+        play(calls_of(server))
+        sizes, inspection = in_etcd(server), server.inspect()
+        predicted = predict_capture(server.capture()).components
+    assert sizes["keyIndex"] == expected["keyIndex"] == loads.reference("3.6", play)
+    # The server's log also has the entries of its startups.
+    assert sizes["raft log"] == pytest.approx(expected["raft log"], abs=5 * KIB)
+    assert inspection.index.size.etcd_bytes == sizes["keyIndex"]
+    assert inspection.raft_log.size.etcd_bytes == sizes["raft log"]
+    assert predicted[ON_HEAP["keyIndex"]].likely == sizes["keyIndex"]
+
+
+@pytest.mark.extended
+def test_writes_between_the_steps_of_a_compaction_are_counted():
+    def play(member):
+        for number in range(8):
+            for first in range(0, 3000, 100):
+                value = None if number == 5 and first % 300 == 0 else ""
+                member.txn(success={f"{first + n:04}": value for n in range(100)})
+            if number % 2:
+                member.compact(30 * number)
+
+    def play_and_compact(member):
+        play(member)
+        member.compact(241)
+
+    with miniet.Server(compaction_batch_limit=50) as server:
+        client = server.client()
+        play(SimpleNamespace(txn=client.txn, compact=client.compact))
+        client.compact(client.revision(), physical=True)
+        assert in_etcd(server)["keyIndex"] == loads.reference("3.6", play_and_compact)
+
+
+@pytest.mark.parametrize("kind", ["node", "memory-only", "durable"])
+def test_restart_holds_the_whole_wal_until_the_next_writes(kind, tmp_path):
+    options = {"snapshot_catchup_entries": 10}
+    if kind == "durable":
+        options |= {"data_dir": tmp_path, "unsafe_no_fsync": True}
+    with (miniet.ToyNode if kind == "node" else miniet.Server)(**options) as member:
+
+        def write(count):
+            for _ in range(count):
+                (member if kind == "node" else member.client()).put("k", bytes(8000))
+            return in_etcd(member)["raft log"] / 8192
+
+        assert write(500) < 120
+        member.restart()
+        assert write(0) == pytest.approx(500, rel=0.03)
+        assert write(120) < 120
+
+
+def test_unstable_entry_is_counted_once():
+    with miniet.Server() as server:
+        with server.hold("wal") as held:
+            held.put("key", bytes(MIB))
+            unstable = server.inspect().raft_log
+        server.client().get("key")
+        stable = server.inspect().raft_log
+    assert (unstable.unstable_count, stable.unstable_count) == (1, 0)
+    for log in unstable, stable:
+        assert log.size.miniet_bytes == pytest.approx(MIB, rel=0.02)
+        assert log.size.etcd_bytes == pytest.approx(MIB, rel=0.02)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("kind", [miniet.ToyNode, miniet.Server])
+def test_watchers_that_start_together_share_the_old_events(kind):
+    def has_caught_up():
+        watch = member.statistics().watch
+        return watch.watcher_count == len(unread) and not watch.unsynced_count
+
+    with kind() as member, ExitStack() as stack:
+        client = member if kind is miniet.ToyNode else member.client()
+        for number in range(10_000):
+            client.put(f"/{number}", bytes(500))
+        unread, sizes = [], []
+        for _ in range(5):
+            if kind is miniet.Server:
+                client = stack.enter_context(SlowClient(member.url))
+            unread.append(client.watch("/", prefix=True, start_revision=1))
+            if kind is miniet.Server:
+                wait_until(has_caught_up, "the catch-up")
+            sizes.append(in_etcd(member)["watchers"])
+    assert sizes[0] > 4 * MIB
+    assert sizes[0] < sizes[-1] < 2.5 * sizes[0]
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_ranges_from_files_contain_the_key_index_before_and_after_a_restart(
+    seed, tmp_path
+):
+    with miniet.Server(data_dir=tmp_path, unsafe_no_fsync=True) as server:
+        loads.play_with_window(seed, 6000, calls_of(server))
+        running = server.capture().counts.index_array_bytes
+        server.restart()
+        restarted = in_etcd(server)["keyIndex"]
+    size = sizes_in_files(tmp_path)["keyIndex"]
+    assert size.etcd_bytes_min <= restarted <= size.etcd_bytes_max
+    assert size.etcd_bytes_max < 2 * size.etcd_bytes_min
+    capture = collect(tmp_path, keys=False).capture
+    least, most = capture.bounds["index_array_bytes"][0], capture.files
+    assert least <= running <= most.running_array_bytes_max
+
+
+@pytest.mark.etcd
+@needs_etcd
+def test_ranges_contain_the_sizes_of_a_running_etcd_with_low_flags():
+    flags = ["--snapshot-count=100", "--snapshot-catchup-entries=100"]
+    flags += ["--enable-pprof", "--unsafe-no-fsync"]
+    options = {"command": ETCD, "flags": flags, "environment": EXACT_PROFILE}
+    with miniet.Cluster(1, has_gates=False, **options) as cluster:
+        member = cluster.leader
+        client = member.client()
+        for _ in range(70):
+            for first in range(0, 1000, 100):
+                client.txn(success={f"{first + n}": bytes(200) for n in range(100)})
+        client.compact(client.revision(), physical=True)
+        in_files = sizes_in_files(member.data_dir)
+        captures = [
+            collect(member.url, keys=False, interval_s=0, **each).capture
+            for each in ({}, {"remote": True}, {"remote": True, "pprof": False})
+        ]
+        truths = live_heap(member.url)
+    for name, size in in_files.items():
+        truth = truths[ON_HEAP[name]]
+        assert truth > MIB
+        bands = [predict_capture(each).components[ON_HEAP[name]] for each in captures]
+        ranges = [(band.low, band.high) for band in bands]
+        for low, high in (size.etcd_bytes_min, size.etcd_bytes_max), *ranges:
+            assert 0.85 * low <= truth <= 1.15 * high  # the profile is a sample
+    assert in_files["keyIndex"].etcd_bytes_max < 1.5 * truths[ON_HEAP["keyIndex"]]
