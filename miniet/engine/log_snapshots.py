@@ -40,7 +40,7 @@ class LogSnapshots:
 
     disk_index: index of the last on-disk snapshot, which may not be saved yet; 0 if
         there is none.
-    on_applied: called with entries that are about to be applied, and `disk_index`.
+    on_applied: called with entries that are about to be applied, and `is_held()`.
     truncations_total: the number of log truncations since startup.
     truncated_entries_total, truncated_bytes_total: what those truncations dropped.
     """
@@ -69,14 +69,14 @@ class LogSnapshots:
         self._storage = storage
         self._membership = membership
         self.disk_index = storage.first_index() - 1
-        self.on_applied: Callable[[list[Entry], int], None] | None = None
+        self.on_applied: Callable[[list[Entry], bool], None] | None = None
         self.truncations_total = 0
         self.truncated_entries_total = self.truncated_bytes_total = 0
 
     def count_applied(self, entries: list[Entry]) -> None:
         """Count entries that are about to be applied."""
         if self.on_applied is not None:
-            self.on_applied(entries, self.disk_index)
+            self.on_applied(entries, self.is_held())
         if self._config.log_bytes_max:
             self._applied_bytes += payload_bytes(entries)
 

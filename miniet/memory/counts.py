@@ -28,10 +28,10 @@ class Counts:
     raft_payload_bytes: int = _count("raft.storage.entry_payload_bytes")
     """Bytes of data of the entries in the in-memory raft log."""
     raft_data_bytes: int = _count("etcd.raft_data_bytes")
-    """Bytes that Go allocates for the data of those entries and the reloaded ones; 0
-    if the size of each entry is unknown."""
+    """Bytes that Go allocates for the data of the entries that etcd would hold; 0 if
+    the size of each entry is unknown."""
     raft_reloaded_count: int = _count("etcd.raft_reloaded_count")
-    """Older entries that etcd would still hold after reading them from its WAL."""
+    """Older entries that only etcd would hold, such as after reading its WAL."""
     raft_first_index: int = _count("raft.storage.first_index")
     """Index of the first entry in the in-memory raft log."""
     raft_last_index: int = _count("raft.storage.last_index")

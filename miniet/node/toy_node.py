@@ -132,6 +132,7 @@ class ToyNode(Calls, limits.PointsToServer):
             self.store, self.raft_log, self._truncation, messages.ENTRY_HEADER_BYTES
         )
         self._start()
+        self._books.log.add_missing(3)  # etcd also logs its member, name and version
 
     def _start(self) -> None:
         """Build the leases and the keyIndex from the backend, and become the leader."""
@@ -237,7 +238,7 @@ class ToyNode(Calls, limits.PointsToServer):
                 self.raft_log.set_hard_state(ready.hard_state)
             committed += ready.committed_entries
             self._raft.advance()
-        self._books.log.add(committed, self._position.disk_index)
+        self._books.log.add(committed)
         return committed
 
     def _apply(self, entry: raft.Entry) -> Any:
@@ -354,7 +355,7 @@ class ToyNode(Calls, limits.PointsToServer):
             disk_index = self._position.disk_index
             if disk_index >= self.raft_log.first_index():
                 self.raft_log.compact(disk_index)
-            self._books.log.restart(self.raft_log, disk_index, startup_count=1)
+            self._books.log.restart(self.raft_log)
             self._start()
 
     def memory(self) -> NodeSizes:
@@ -395,7 +396,7 @@ class ToyNode(Calls, limits.PointsToServer):
             store=self.store.statistics(),
             lease=self.lessor.statistics(),
             watch=self.watchers.statistics(),
-            etcd=self._books.statistics(self._position.disk_index),
+            etcd=self._books.statistics(),
         )
         return sizes_of(counts, self.watchers, self.backend, self.store.release.name)
 

@@ -9,7 +9,7 @@ _FIELDS = {
     "raft_entry_count": "raft log entries",
     "raft_payload_bytes": "raft log data",
     "raft_data_bytes": "raft log data in etcd's heap",
-    "raft_reloaded_count": "older raft entries that etcd holds after a restart",
+    "raft_reloaded_count": "older raft entries that only etcd would hold",
     "raft_first_index": "first raft log index",
     "raft_last_index": "last raft log index",
     "raft_snapshot_index": "last raft snapshot index",

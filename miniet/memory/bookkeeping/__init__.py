@@ -44,9 +44,9 @@ class Bookkeeping:
         self._keys = store.index_observer = KeyArrays(go)
         _alive.add(self)
 
-    def statistics(self, disk_index: int) -> EtcdStatistics:
-        """Return the current sizes; `disk_index` is that of the last disk snapshot."""
-        return EtcdStatistics(*self.log.held(disk_index), self._keys.size_bytes)
+    def statistics(self) -> EtcdStatistics:
+        """Return the current sizes."""
+        return EtcdStatistics(*self.log.held(), self._keys.size_bytes)
 
     def close(self) -> None:
         """Record that the member has freed its structures."""

@@ -1,11 +1,12 @@
-"""`LogSizes`: the bytes that Go would allocate for the data of the raft log.
+"""`LogSizes`: the bytes that Go would allocate for the data of etcd's raft log.
 
-Usually etcd holds the same entries as miniet. After a restart it can hold more:
+It applies etcd's truncation rule itself, because miniet's log can hold other entries:
 
-- Startup reads all entries since the last snapshot on disk from the WAL, even those
-  that etcd 3.6 and later had dropped from memory. etcd truncates the log again as it
-  replays them, but its queue of finished work keeps them alive for the next few writes.
-- A member without a WAL restarts with fewer entries than etcd's truncation keeps.
+- A restarted etcd reads all entries since the last snapshot on disk from the WAL. It
+  truncates the log again as it replays them, but its queue of finished work keeps them
+  alive for the next few writes. The toy node and a memory-only member have no WAL.
+- The toy node lacks the entries about membership, so it truncates a little later.
+- `--max-raft-log-bytes` exists only in miniet.
 """
 
 from collections.abc import Sequence
@@ -14,7 +15,7 @@ from miniet.common.units import MIB
 from miniet.memory.bookkeeping.untraced import untraced
 from miniet.memory.go_sizes import Go, size_class
 from miniet.raft import Entry, MemoryStorage
-from miniet.releases import Truncation
+from miniet.releases import LogPosition, Truncation
 
 _TOTAL_BYTES = 8
 _TOTALS_MIN = 512
@@ -24,10 +25,12 @@ bytes. Measured on 3.6.14 with 9 to 180 MiB; the exact number depends on timing.
 
 
 class LogSizes:
-    """Keeps the running total of the applied entries' allocated bytes, by raft index.
+    """Keeps the running total of the applied entries' allocated bytes.
 
-    Memory: 8 to 16 untraced bytes for each entry in the log or after the last snapshot
-    on disk.
+    The indexes in its fields are etcd's, which are `_missing_count` ahead of the log's.
+
+    Memory: 8 to 16 untraced bytes for each entry in etcd's log or after the last
+    snapshot on disk.
     """
 
     def __init__(
@@ -35,80 +38,100 @@ class LogSizes:
     ) -> None:
         self._log, self._rule = log, rule
         self._go, self._header_bytes = go, header_bytes
-        # `_totals[n]` covers the entries up to index `_base` + n.
-        self._totals = _new_totals(_TOTALS_MIN)
-        self._base = self._applied_index = log.first_index() - 1
-        # These describe the last restart: the index of its snapshot on disk, the first
-        # index of `log`, and the index up to which etcd holds all reloaded entries.
-        self._disk_index = self._first_index = self._held_until = -1
+        self._missing_count = 0
+        self._start_at(log.first_index() - 1)
 
-    def add(self, entries: Sequence[Entry], disk_index: int) -> None:
-        """Count consecutive entries that are about to be applied.
+    def add(self, entries: Sequence[Entry], is_held: bool = False) -> None:
+        """Count a batch of consecutive entries that are about to be applied.
 
         Args:
-            disk_index: the index of the last snapshot on disk.
+            is_held: whether a snapshot send prevents truncations.
         """
-        if entries[0].index > self._applied_index + 1:  # after a leader's snapshot
-            self._base = self._applied_index = entries[0].index - 1
-        last_index = entries[-1].index
-        if last_index - self._base >= len(self._totals):
-            self._move(min(disk_index, self._first_held(disk_index) - 1), last_index)
-        totals = self._totals
         for entry in entries:
-            position = entry.index - self._base
-            if position > 0:
-                totals[position] = totals[position - 1] + self._allocated(entry)
-        self._applied_index = max(self._applied_index, last_index)
+            index = entry.index + self._missing_count
+            if index > self._applied_index + 1:  # after a leader's snapshot
+                self._start_at(index - 1)
+            if index > self._applied_index:  # otherwise a restart replays it
+                self._append(self._allocated(entry))
+        if self._applied_index >= self._due_index:
+            self._take_snapshot(is_held)
 
-    def restart(self, log: MemoryStorage, disk_index: int, startup_count: int) -> None:
-        """Record a restart with this log, from the snapshot at `disk_index`.
+    def add_missing(self, count: int) -> None:
+        """Count small entries that etcd would add now, but that the log lacks."""
+        for _ in range(count):
+            self._missing_count += 1
+            self._append(0)
+            self.add(())
 
-        Args:
-            startup_count: how many entries the member adds when it starts.
-        """
-        self._log, self._disk_index = log, disk_index
-        self._first_index = log.first_index()
+    def restart(self, log: MemoryStorage) -> None:
+        """Record a restart with this log, before it gains the new leader's entry."""
+        self._log, disk_index = log, self._disk_index
+        last_index = log.last_index() + self._missing_count
+        self._first_index = self._reloaded_index = disk_index + 1
         loaded_bytes = max(self._applied_bytes(disk_index + 1), log.payload_bytes)
         write_count = loaded_bytes // _RELOADED_BYTES_PER_WRITE
-        self._held_until = log.last_index() + startup_count + write_count
+        self._reloaded_until = last_index + 1 + write_count  # 1: the leader's entry
+        # The replay counts as one batch, so no snapshot is due before its end.
+        replaying = LogPosition(last_index - 1, disk_index, disk_index)
+        self._due_index = self._rule.next_snapshot(replaying)
+        self.add(())
 
-    def held(self, disk_index: int) -> tuple[int, int]:
+    def held(self) -> tuple[int, int]:
         """Return the data bytes in etcd's log, and how many more entries it has."""
-        log, first = self._log, self._first_held(disk_index)
+        log, first = self._log, self._first_held()
+        own_first = log.first_index() + self._missing_count
         # Entries that are not applied may still be replaced, so they have no total.
-        waiting = range(max(self._applied_index + 1 - log.first_index(), 0), len(log))
-        size = self._applied_bytes(first) + sum(
-            self._allocated(log[n]) for n in waiting
-        )
-        return size, log.first_index() - first
+        waiting = range(max(self._applied_index + 1 - own_first, 0), len(log))
+        waiting_bytes = sum(self._allocated(log[n]) for n in waiting)
+        if self._applied_index + 1 < own_first:  # a leader's snapshot replaced the log
+            return waiting_bytes, 0
+        return self._applied_bytes(first) + waiting_bytes, max(own_first - first, 0)
 
-    def _first_held(self, disk_index: int) -> int:
+    def _start_at(self, index: int) -> None:
+        """Start with an empty log, after a snapshot on disk at `index`."""
+        # `_totals[n]` covers the entries up to index `_base` + n.
+        self._totals = _new_totals(_TOTALS_MIN)
+        self._base = self._applied_index = self._disk_index = index
+        self._first_index = index + 1
+        self._due_index = self._rule.next_snapshot(LogPosition(index, index, index))
+        # The first entry that the last restart loaded, and the applied index up to
+        # which etcd holds all of them.
+        self._reloaded_index = self._reloaded_until = -1
+
+    def _take_snapshot(self, is_held: bool) -> None:
+        rule, index = self._rule, self._applied_index
+        if index >= rule.due_on_disk(self._disk_index):
+            self._disk_index = index
+        if not is_held:
+            self._first_index = max(self._first_index, rule.first_kept(index))
+        self._due_index = rule.next_snapshot(
+            LogPosition(index, index, self._disk_index)
+        )
+
+    def _first_held(self) -> int:
         """Return the index of the oldest entry that etcd would hold."""
-        first = kept = self._log.first_index()
-        if disk_index == self._disk_index and self._applied_index <= self._held_until:
-            kept = disk_index + 1
-        elif first == self._first_index:  # the log was not truncated since the restart
-            by_rule = self._rule.first_kept(self._log.snapshot().index)
-            kept = max(self._disk_index + 1, by_rule)
-        return min(first, max(kept, self._base + 1))
+        is_reloaded = self._applied_index <= self._reloaded_until
+        return self._reloaded_index if is_reloaded else self._first_index
+
+    def _append(self, size_bytes: int) -> None:
+        end = self._applied_index - self._base
+        if end + 1 == len(self._totals):
+            # Drop the totals that neither the log nor a restart can need.
+            base = min(self._disk_index, self._first_held() - 1)
+            kept = self._totals[base - self._base :]
+            self._totals = _new_totals(2 * len(kept) + _TOTALS_MIN)
+            self._totals[: len(kept)], self._base, end = kept, base, len(kept) - 1
+        self._totals[end + 1] = self._totals[end] + size_bytes
+        self._applied_index += 1
 
     def _applied_bytes(self, first: int) -> int:
         """Return the allocated bytes of the applied entries from index `first` on."""
-        end = self._applied_index - self._base
-        return (
-            self._totals[end] - self._totals[min(max(first - 1 - self._base, 0), end)]
-        )
+        totals, base = self._totals, self._base
+        return totals[self._applied_index - base] - totals[first - 1 - base]
 
     def _allocated(self, entry: Entry) -> int:
         length = len(entry.data)
         return length and size_class(length + self._header_bytes, self._go)
-
-    def _move(self, base: int, last_index: int) -> None:
-        """Drop the totals before index `base`, and make room up to `last_index`."""
-        base = min(max(base, self._base), self._applied_index)
-        kept = self._totals[base - self._base : self._applied_index - self._base + 1]
-        self._totals = _new_totals(2 * (last_index - base) + _TOTALS_MIN)
-        self._totals[: len(kept)], self._base = kept, base
 
 
 def _new_totals(count: int) -> memoryview:

@@ -70,9 +70,6 @@ _LMDB_OVERHEAD_BYTES = 12 * mmap.PAGESIZE
 """Bytes that do not count toward the space quota, so that it behaves as in etcd. A
 nearly empty store takes 17 pages in LMDB, but 5 in bbolt, which inlines buckets."""
 
-_STARTUP_ENTRIES = 2
-"""A restart adds the new leader's empty entry, and one that publishes the member."""
-
 OpenWal = Callable[[Path, WalSnapshot], tuple[Wal, WalContents]]
 
 
@@ -113,7 +110,7 @@ class BuiltMember:
             watch=engine.watch,
             wal=self.log.statistics(),
             requests=self.call_metrics.statistics(),
-            etcd=self.books.statistics(engine.snapshot_index),
+            etcd=self.books.statistics(),
             network=self.network.statistics() if self.network else NetworkStatistics(),
         )
 
@@ -217,26 +214,14 @@ def build_member(
     is_restart = storage.last_index() > 0
     _restore(member, config, identity, new_engine)
     if is_restart:
-        _note_restart(member, previous)
+        if previous is not None:  # without a WAL, only it knows the older entries
+            member.books.log = previous.books.log
+            member.engine.log_snapshots.on_applied = member.books.log.add
+        member.books.log.restart(member.engine.raft_storage)
     member.followed = followed
     if followed is not None and followed.release is not None:
         member.engine.follow(followed.release)
     return member
-
-
-def _note_restart(member: BuiltMember, previous: BuiltMember | None) -> None:
-    """Tell the bookkeeping which entries etcd would have read from its WAL.
-
-    A memory-only member starts from its last snapshot in memory. So it takes the sizes
-    of the older entries, and the index of the last disk snapshot, from `previous`.
-    """
-    snapshots = member.engine.log_snapshots
-    if previous is not None:
-        member.books.log = previous.books.log
-        snapshots.on_applied = member.books.log.add
-        snapshots.set_disk_index(previous.engine.log_snapshots.disk_index)
-    log = member.engine.raft_storage
-    member.books.log.restart(log, snapshots.disk_index, _STARTUP_ENTRIES)
 
 
 def _followed(

@@ -104,6 +104,28 @@ def test_restart_holds_the_whole_wal_until_the_next_writes(kind, tmp_path):
         assert write(120) < 120
 
 
+@pytest.mark.parametrize("release", ["3.5", "3.6"])
+@pytest.mark.parametrize("is_durable", [False, True])
+def test_node_and_server_truncate_etcds_log_at_the_same_writes(
+    release, is_durable, tmp_path
+):
+    options = {"emulate": release, "snapshot_count": 250, "snapshot_catchup_entries": 5}
+    files = {"data_dir": tmp_path, "unsafe_no_fsync": True} if is_durable else {}
+    with (
+        miniet.ToyNode(**options) as node,
+        miniet.Server(**options, **files) as server,
+    ):
+        for number in range(520):
+            if number in {150, 260}:
+                node.restart()
+                server.restart()
+            node.put("key", bytes(8000))
+            server.load({"key": bytes(8000)})
+            in_node = node._books.statistics().raft_data_bytes  # `memory` is too slow
+            in_server = server.statistics().etcd.raft_data_bytes
+            assert in_node == pytest.approx(in_server, abs=KIB), number
+
+
 def test_unstable_entry_is_counted_once():
     with miniet.Server() as server:
         with server.hold("wal") as held:
