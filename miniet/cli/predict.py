@@ -425,9 +425,9 @@ class _Load:
 class _Captured:
     """A prediction from the capture of a server or of files."""
 
-    evidence: Evidence
+    case: Case
     capture: Capture
-    """`evidence.capture`, with the etcd release and the Go environment variables from
+    """`case.capture`, with the etcd release and the Go environment variables from
     the command's options applied."""
     variables: Mapping[str, str]
     source: str
@@ -443,13 +443,13 @@ class _Captured:
         flags: Mapping[str, str],
         peer_count: int | None,
     ) -> Self:
-        case = Case(capture=evidence.capture, collected=evidence)
+        case = Case(evidence)
         capture = reconciled(case.facts, case.ledger)
         require_counts(capture, source)
         if name is not None:
             capture = under_release(capture, name)
         capture = replace(capture, flags={**capture.flags, **flags})
-        return cls(evidence, capture, flags, source, peer_count)
+        return cls(case, capture, flags, source, peer_count)
 
     @property
     def flags(self) -> Mapping[str, str]:
@@ -472,20 +472,19 @@ class _Captured:
 
     def why_no_limit(self) -> str:
         """Return the missing fact that a memory limit depends on; empty if none."""
-        case = Case(capture=self.evidence.capture, collected=self.evidence)
         if not self.capture.product:  # only counts, which describe a planned member
             return ""
         checks = unbounded_files, unknown_values, unknown_writes, unknown_flags
-        return next(filter(None, (check(case) for check in checks)), "")
+        return next(filter(None, (check(self.case) for check in checks)), "")
 
     def startup_need(self) -> Iterator[str]:
         """Yield the doctor's sentence on what etcd needs to start on these files."""
-        diagnosis = diagnose(replace(self.evidence, capture=self.capture))
+        diagnosis = diagnose(replace(self.case.evidence, capture=self.capture))
         if diagnosis.startup_limit_bytes:
             yield one_limit(self.capture, diagnosis)[1]
 
     def limits(self, listing_clients: int, write_rate: int | None) -> _Limits:
-        evidence, capture = self.evidence, self.capture
+        case, capture = self.case, self.capture
         rate = _write_rate(write_rate, capture.counts)
         if not capture.product:  # only counts, with no measurements
             limit = limit_of(
@@ -495,10 +494,9 @@ class _Captured:
                 write_rate=rate,
             )
             return limit, None
-        case = Case(capture=evidence.capture, collected=evidence)
-        is_same = capture.profile == evidence.capture.profile
+        is_same = capture.profile == case.capture.profile
         if is_same and not self.variables and self.peer_count is None and rate is None:
-            diagnosis = diagnose(evidence, listing_clients=listing_clients)
+            diagnosis = diagnose(case.evidence, listing_clients=listing_clients)
             if diagnosis.limits:
                 return diagnosis.limits[0], diagnosis.observed_limit
         known = case.facts.replication

@@ -26,11 +26,12 @@ class NotKnownError(Exception):
     """A rule has read a value that the capture lacks. The message names that value."""
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class Case:
     """Everything that a rule can read about one member."""
 
-    capture: Capture
+    evidence: Evidence
+    """Everything that is known about the member."""
     endpoint: str = ""
     """Host and port of a running server."""
     access: str = ""
@@ -38,14 +39,11 @@ class Case:
     asked: set[str] = field(default_factory=set)
     """Names of the estimated `Counts` fields that the current rule has read. The rule's
     finding then explains how these counts were estimated."""
-    collected: Evidence | None = None
-    """Everything that was collected about the member, including `capture`; None if the
-    caller supplied only `capture`."""
 
-    @cached_property
-    def evidence(self) -> Evidence:
-        """Everything that is known about the member."""
-        return self.collected or Evidence(capture=self.capture)
+    @property
+    def capture(self) -> Capture:
+        """The member's counts, flags and process memory, from all sources."""
+        return self.evidence.capture
 
     @cached_property
     def facts(self) -> Facts:

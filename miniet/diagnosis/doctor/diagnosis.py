@@ -195,12 +195,7 @@ def diagnose(
             memory limit allows for them.
     """
     evidence = capture if isinstance(capture, Evidence) else Evidence(capture=capture)
-    case = Case(
-        capture=evidence.capture,
-        collected=evidence,
-        endpoint=endpoint or evidence.endpoint,
-        access=access,
-    )
+    case = Case(evidence, endpoint or evidence.endpoint, access)
     period = Period(case)
     case = period.present
     findings, not_judged = _run_rules(case)

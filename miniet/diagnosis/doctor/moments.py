@@ -75,12 +75,7 @@ def explained(case: Case, part: Part, before: Ledger) -> Case:
     if part not in OPEN_ENDED or is_measured or case.capture.go is None:
         return case
     return _Explained(
-        capture=case.capture,
-        collected=case.evidence,
-        endpoint=case.endpoint,
-        access=case.access,
-        part=part,
-        before=before,
+        case.evidence, case.endpoint, case.access, part=part, before=before
     )
 
 
@@ -129,10 +124,7 @@ class Run:
             own = present.capture
             capture = replace(capture, product=own.product, baseline=own.baseline)
         return Case(
-            capture=capture,
-            collected=replace(evidence, capture=capture),
-            endpoint=present.endpoint,
-            access=present.access,
+            replace(evidence, capture=capture), present.endpoint, present.access
         )
 
     def log_between(self, start_s: float, end_s: float) -> LogDigest | None:

@@ -395,4 +395,4 @@ def _without_setting(case: Case, name: str) -> Case:
     configuration = case.evidence.configuration
     kept = {key: each for key, each in configuration.settings.items() if key != name}
     changed = replace(configuration, settings=kept)
-    return replace(case, collected=replace(case.evidence, configuration=changed))
+    return replace(case, evidence=replace(case.evidence, configuration=changed))

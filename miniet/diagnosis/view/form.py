@@ -138,7 +138,7 @@ def submit(evidence: Evidence, fields: Mapping[str, str]) -> dict[str, Any]:
     """
     if unknown := fields.keys() - {*_CONTROLS, "release"}:
         raise ValueError(f"the form has an unknown field {min(unknown)!r}")
-    case = Case(capture=evidence.capture, collected=evidence)
+    case = Case(evidence)
     present = present_scenario(case, fields.get("release", ""))
     fixed = set() if release_of(present.release).catch_up_flag else {"catch_up_count"}
     changes: dict[str, Any] = {

@@ -127,5 +127,5 @@ def test_no_memory_limit_is_advised_if_old_revisions_may_contain_large_values():
 def test_reported_lease_growth_does_not_assume_zero_leases_after_a_restart():
     before = scraped(entries=120_000)
     after = scraped(entries=220_000, granted=100_000, live=120)
-    cases = [Case(capture=each.capture, collected=each) for each in (before, after)]
+    cases = [Case(each) for each in (before, after)]
     assert _counted(*cases, MIB).evidence == "Leases rose by 100,000."

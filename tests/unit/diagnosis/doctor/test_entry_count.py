@@ -110,7 +110,7 @@ def test_count_of_applied_requests_excludes_entries_replayed_at_startup(startups
 
 def test_predict_command_suggests_passing_etcds_startup_log_to_the_doctor():
     evidence = configured(on_host(with_txns("3.5.33", keys=1)), {})
-    note = _Captured(evidence, evidence.capture, {}, "a server", None).why_no_limit()
+    note = _Captured.of(evidence, "a server", None, {}, None).why_no_limit()
     assert note.endswith("also pass `miniet doctor` etcd's startup log")
 
 

@@ -126,7 +126,7 @@ def test_finding_mentions_that_the_current_flags_already_shorten_the_raft_log():
 def test_wal_page_cache_after_a_restart_is_not_reported(changes, limit, is_reported):
     member = written(200, 1000, **{"before": 7400, "uptime_s": 60} | changes)
     evidence = contained(member, usage=900, inactive_file=200, limit=limit)
-    case = Case(capture=evidence.capture, collected=evidence)
+    case = Case(evidence)
     assert bool(page_cache(case)) == is_reported
 
 
@@ -206,7 +206,7 @@ def test_doctor_advises_a_compaction_mode_if_a_config_file_lacks_one_before_3_6(
 ):
     file = f'snapshot-count: 10000\nauto-compaction-retention: "1"\n{mode}'
     evidence = collected(tmp_path, SCRAPE.replace("3.6.14", version), file)
-    case = Case(capture=evidence.capture, collected=evidence)
+    case = Case(evidence)
     [step] = apply(case, regular_compaction(case))
     assert ('auto-compaction-mode: "periodic"' in step.text) == is_ignored
     assert ("ignores the retention" in step.precondition) == is_ignored
@@ -242,6 +242,6 @@ def test_advice_says_where_to_change_settings_so_that_a_restart_applies_them(
     document, place
 ):
     evidence = read(json.dumps(document))
-    case = Case(capture=evidence.capture, collected=evidence)
+    case = Case(evidence)
     steps = change_settings(case, {"snapshot-count": 100, "GOGC": 50})
     assert [place in step.place for step in steps] == [True, True]

@@ -215,7 +215,7 @@ def test_raft_entry_size_is_not_overestimated_just_after_a_log_truncation():
     counts = replace(evidence.capture.counts, raft_entry_count=10)
     evidence = replace(evidence, capture=replace(evidence.capture, counts=counts))
     evidence = profiled(evidence, 11, "etcdserverpb.(*InternalRaftRequest).Marshal")
-    assert entry_bytes(Case(capture=evidence.capture, collected=evidence)) < 120 << 10
+    assert entry_bytes(Case(evidence)) < 120 << 10
 
 
 def test_no_memory_limit_is_advised_if_the_raft_entry_count_is_a_low_guess():

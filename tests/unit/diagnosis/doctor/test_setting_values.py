@@ -77,7 +77,7 @@ def test_zero_gogc_or_gomemlimit_is_reported_as_continuous_gc(metric, name):
 
 def test_auto_compaction_is_advised_if_the_retention_is_zero(tmp_path):
     evidence = collected(tmp_path, SCRAPE, "etcd --auto-compaction-retention=0h")
-    change = regular_compaction(Case(capture=evidence.capture, collected=evidence))
+    change = regular_compaction(Case(evidence))
     assert change.settings["auto-compaction-retention"] == "1h"
 
 
@@ -174,5 +174,5 @@ def test_retention_is_compared_with_the_log_by_value(tmp_path, given, logged, di
 def test_retention_is_parsed_as_etcd_parses_it(mode, given, seconds, revisions):
     flags = {"auto-compaction-mode": mode, "auto-compaction-retention": given}
     evidence = configured(scraped(), flags)
-    case = Case(capture=evidence.capture, collected=evidence)
+    case = Case(evidence)
     assert (chosen_retention_s(case), revision_count(case)) == (seconds, revisions)

@@ -145,7 +145,7 @@ def test_predicted_memory_limit_allows_for_revisions_kept_by_the_advised_retenti
     )
     predicted = miniet.diagnose(evidence).limit_after_remedies.limit_bytes // MIB
     assert DEFRAGMENTATION_MIB < predicted <= advised_mib(evidence)
-    case = Case(capture=evidence.capture, collected=evidence)
+    case = Case(evidence)
     fixes = {"retention_s": 3600, "snapshot_count": 100, "catch_up_count": 100}
     outcome = what_if(case, replace(present_scenario(case), **fixes))
     assert outcome.limit.limit_bytes > DEFRAGMENTATION_MIB * MIB

@@ -115,5 +115,5 @@ def test_prediction_form_defaults_to_the_observed_write_rate():
     watched = Watched(a=scraped(uptime_s=5))
     for puts in (1000, 1020, 1040):
         evidence = watched.read(a=scraped(uptime_s=5, puts=puts)).members[0].evidence
-    case = Case(capture=evidence.capture, collected=evidence)
+    case = Case(evidence)
     assert present_scenario(case).writes_per_s == 40 / 30
