@@ -180,7 +180,7 @@ def capture(
     credentials: Credentials,
 ) -> None:
     """Save the memory usage of TARGET to FILE, for `miniet memory diff`."""
-    reader = Reader(target, pid, credentials, wal_dir)
+    reader = Reader([target], pid, credentials, wal_dir)
     if snapshot_path and is_path(reader.target):
         raise click.UsageError(
             "--tracemalloc needs the endpoint of a miniet server, not a path."

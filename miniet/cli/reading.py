@@ -10,7 +10,7 @@ from miniet.cli.errors import give_up
 from miniet.cli.progress import progress
 from miniet.cli.signals import exit_on_signals
 from miniet.cli.target import choose_endpoint, print_notes
-from miniet.client import NO_CREDENTIALS, Credentials
+from miniet.client import Credentials
 from miniet.client.endpoint import is_path
 from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.doctor.ledger import Ledger, ledger_of, reconciled
@@ -47,12 +47,11 @@ class Reader:
 
     def __init__(
         self,
-        target: str | Sequence[str],
-        pid: int | None = None,
-        credentials: Credentials = NO_CREDENTIALS,
-        wal_dir: str | None = None,
+        sources: Sequence[str],
+        pid: int | None,
+        credentials: Credentials,
+        wal_dir: str | None,
     ) -> None:
-        sources = [target] if isinstance(target, str) else target
         try:
             # Choose once, so that repeated readings are of the same member.
             self._sources = [choose_endpoint(each, credentials) for each in sources]
@@ -67,20 +66,6 @@ class Reader:
         self._has_printed_notes = False
         self.ledger = Ledger()
         """The member's RSS, split into parts, as of the last reading."""
-
-    @property
-    def address(self) -> str:
-        """Host and port of a server; empty for files."""
-        if is_path(self.target):
-            return ""
-        return self._credentials.endpoint(self.target).address
-
-    @property
-    def access(self) -> str:
-        """Flags that every etcdctl command needs for this server; empty for files."""
-        if is_path(self.target):
-            return ""
-        return self._credentials.login_flags(self._credentials.endpoint(self.target))
 
     def read(self, label: str = "") -> tuple[Capture, Prediction]:
         """Take a capture; if that fails, print the reason and exit with status 2."""
