@@ -1,6 +1,7 @@
 """`miniet doctor`: explain a member's memory, find problems and print their fixes."""
 
 import json
+from functools import partial
 from pathlib import Path
 
 import click
@@ -18,7 +19,7 @@ from miniet.cli.target import (
 from miniet.cli.types import Count, Size
 from miniet.client import Credentials
 from miniet.common.units import MIB
-from miniet.diagnosis.doctor.diagnosis import diagnose
+from miniet.diagnosis.doctor.api import diagnose
 from miniet.diagnosis.evidence import Evidence
 from miniet.diagnosis.evidence.node.collector import collector_script
 from miniet.diagnosis.evidence.sources import SKIPPED_ENDPOINT
@@ -117,7 +118,8 @@ def command(
         wal_dir=wal_dir,
         memory_limit_bytes=memory_limit,
     )
-    reports = [_report(member, credentials, listing_clients) for member in members]
+    judge = partial(diagnose, credentials=credentials, listing_clients=listing_clients)
+    reports = [MemberReport(member, judge(member)) for member in members]
     if as_json:
         documents = [_document(report) for report in reports]
         several = {"members": documents} if cluster or len(reports) > 1 else {}
@@ -137,16 +139,6 @@ def _lacks_voters(members: list[Evidence]) -> bool:
     healths = (member.capture.health for member in members if member.endpoint)
     voters = {each.member_id for health in healths if health for each in health.voters}
     return not voters <= {member.identity.member_id for member in members}
-
-
-def _report(
-    member: Evidence, credentials: Credentials, listing_clients: int
-) -> MemberReport:
-    access = ""
-    if member.endpoint:
-        access = credentials.login_flags(credentials.endpoint(member.endpoint))
-    diagnosis = diagnose(member, access=access, listing_clients=listing_clients)
-    return MemberReport(member, diagnosis)
 
 
 def _document(report: MemberReport) -> dict[str, object]:

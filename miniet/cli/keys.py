@@ -16,6 +16,7 @@ from miniet.cli.signals import exit_on_signals
 from miniet.cli.target import (
     choose_endpoint,
     credentials_options,
+    print_notes,
     target_argument,
     wal_dir_option,
 )
@@ -23,7 +24,6 @@ from miniet.client import ClientError, Credentials, EtcdClient
 from miniet.client.endpoint import is_path
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.private_files import open_private
-from miniet.common.terminal import escape
 from miniet.common.units import size
 from miniet.diagnosis.evidence.endpoint.small_scan import scan_keys
 from miniet.diagnosis.evidence.key_sizes import KeyTally
@@ -184,17 +184,11 @@ def _fetch(client: EtcdClient, tally: PrefixTally) -> _Answer:
         open_private(f"{directory}/snapshot.db", "wb") as file,
     ):
         total = client.status().dbSize
-        _say(
-            f"Downloading a snapshot of {size(total)} to {file.name}. Set TMPDIR to "
-            "use another disk."
-        )
+        note = f"Downloading a snapshot of {size(total)} to {file.name}."
+        print_notes([f"{note} Set TMPDIR to use another disk."])
         with progress("Downloading") as advance:
             for part in client.snapshot():
                 file.write(part.blob)
                 advance(total - part.remaining_bytes, total)
         file.flush()
         return _read_files(file.name, tally)
-
-
-def _say(line: str) -> None:
-    click.echo(escape(line), err=True)
