@@ -11,7 +11,6 @@ from miniet.diagnosis.evidence.key_sizes import KeyTally
 from miniet.diagnosis.evidence.model import KeyFacts
 from miniet.memory.capture import Capture
 from miniet.memory.go_numbers import go_integer
-from miniet.memory.prefixes import PrefixTally
 from miniet.pb import kv_pb2
 from miniet.probe.etcd_server import EtcdServer
 from miniet.probe.traffic import heap_items_max
@@ -57,19 +56,21 @@ def scan_keys(
     if not limit or not requests or counts.key_count > min(_KEYS_MAX, limit * requests):
         return None
     is_known = has_history and "compact_revision" not in capture.unseen
-    counter = KeyCounter(tally, counts.compact_revision if is_known else None)
     start, left_bytes = b"\0", _READ_BYTES
     for _ in range(requests):
         page = server.client.range(start, b"\0", limit=limit, serializable=True)
         for pair in page.kvs:
-            counter.add(pair)
+            old = _old_revisions(pair, counts.compact_revision) if is_known else 0
+            _count(tally, pair, old)
         left_bytes -= page.ByteSize()
         limit = left_bytes // each_bytes
         if not page.more or limit < 1:
             break
         start = page.kvs[-1].key + b"\0"
     return tally.facts(
-        is_complete=not page.more, unseen=counter.unseen, estimated=counter.estimated
+        is_complete=not page.more,
+        unseen=_UNSEEN if is_known else (*_UNSEEN, *_HISTORY),
+        estimated=dict.fromkeys(_HISTORY if is_known else (), _VERSIONS),
     )
 
 
@@ -85,48 +86,33 @@ def _requests_max(server: EtcdServer, capture: Capture) -> int:
     return min(_REQUESTS_MAX, int(_VISITS_MAX / max(1, entries)))
 
 
-class KeyCounter:
-    """Adds keys from range responses to a tally, and estimates their history.
+def _count(tally: KeyTally, pair: kv_pb2.KeyValue, old: int) -> None:
+    """Count one key, and assume that its `old` earlier values have its current size."""
+    key, size = pair.key, len(pair.value)
+    tally.note_value(key, size, pair.version)
+    if old:
+        tally.note_history(key, size, old)
+    row = tally.row(key)
+    row.key_count += 1
+    row.key_bytes += len(key)
+    row.value_bytes += size
+    row.leased_key_count += bool(pair.lease)
+    row.old_revision_count += old
+    row.old_revision_bytes += old * (len(key) + size)
 
-    Args:
-        compact_revision: the revision of the last compaction, to estimate how many old
-            versions of a key still exist. With None, the history is left out.
+
+def _old_revisions(pair: kv_pb2.KeyValue, compacted: int) -> int:
+    """Estimate how many earlier versions of a key still exist.
+
+    A compaction keeps the version that was current at the revision `compacted`, and
+    deletes older ones. If the key was written both before and after that revision,
+    assume that it was written at equal intervals.
     """
-
-    def __init__(self, tally: PrefixTally, compact_revision: int | None) -> None:
-        self._tally = tally
-        self._compact_revision = compact_revision
-        is_known = compact_revision is not None
-        self.unseen = _UNSEEN if is_known else (*_UNSEEN, *_HISTORY)
-        self.estimated = dict.fromkeys(_HISTORY if is_known else (), _VERSIONS)
-
-    def add(self, pair: kv_pb2.KeyValue) -> None:
-        """Count one key, and assume that its old values have its current size."""
-        key, size = pair.key, len(pair.value)
-        self._tally.note_value(key, size, pair.version)
-        if old := self._old_revisions(pair):
-            self._tally.note_history(key, size, old)
-        row = self._tally.row(key)
-        row.key_count += 1
-        row.key_bytes += len(key)
-        row.value_bytes += size
-        row.leased_key_count += bool(pair.lease)
-        row.old_revision_count += old
-        row.old_revision_bytes += old * (len(key) + size)
-
-    def _old_revisions(self, pair: kv_pb2.KeyValue) -> int:
-        """Estimate how many earlier versions of a key still exist.
-
-        A compaction keeps the version that was current at the compaction revision, and
-        deletes older ones. If the key was written both before and after that revision,
-        assume that it was written at equal intervals.
-        """
-        earlier = pair.version - 1
-        compacted = self._compact_revision
-        if not earlier or compacted is None or pair.mod_revision <= compacted:
-            return 0
-        if pair.create_revision >= compacted:
-            return earlier
-        since = pair.mod_revision - compacted
-        span = pair.mod_revision - pair.create_revision
-        return 1 + round((earlier - 1) * since / span)
+    earlier = pair.version - 1
+    if not earlier or pair.mod_revision <= compacted:
+        return 0
+    if pair.create_revision >= compacted:
+        return earlier
+    since = pair.mod_revision - compacted
+    span = pair.mod_revision - pair.create_revision
+    return 1 + round((earlier - 1) * since / span)
