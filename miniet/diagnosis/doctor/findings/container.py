@@ -14,7 +14,6 @@ from miniet.diagnosis.doctor.finding import (
     Step,
     by_hand,
 )
-from miniet.diagnosis.doctor.operations import BACKUP
 from miniet.diagnosis.doctor.thresholds import (
     CACHE_BYTES_MIN,
     CACHE_RATIO,
@@ -148,18 +147,25 @@ def page_cache(case: Case) -> Finding | None:
     if unmapped < CACHE_BYTES_MIN or not is_misleading:
         return None
     return Finding(
-        kind=BACKUP.kind,
+        kind="page-cache",
         severity=Severity.PASSES,
-        title=BACKUP.title.format(size(cache)),
+        title=f"{size(cache)} of the working set are page cache",
         evidence=(
             f"The working set is {size(working_set)}, but RSS is "
             f"{size(ledger.resident_bytes)}.",
-            *BACKUP.signs(facts),
-            BACKUP.cost,
+            *_backups(case),
+            "A backup, or any other read of the data files, fills the container's page "
+            "cache without raising RSS.",
             *[_MAY_BE_TMPFS] * (not container.is_measured),
         ),
-        steps=[by_hand(BACKUP.remedy(facts))],
-        price=BACKUP.price,
+        steps=[
+            by_hand(
+                "Page cache alone needs no higher limit. Alert on anonymous memory "
+                "(container_memory_rss) instead of the working set."
+            )
+        ],
+        price="The kernel reclaims the page cache before an OOM kill, but the kubelet "
+        "counts its active part when it ranks pods for eviction.",
         confidence=Confidence.CERTAIN if container.is_measured else Confidence.LIKELY,
         resident_bytes=unmapped,
     )
@@ -217,6 +223,14 @@ def cgroup_notes(case: Case) -> Iterator[str]:
         yield (
             f"The kernel has OOM-killed {_processes(cgroup.oom_kill_count)} in a "
             "cgroup that the member shares with other programs; see the kernel log."
+        )
+
+
+def _backups(case: Case) -> Iterator[str]:
+    if count := case.facts.accepted_calls("Snapshot"):
+        yield (
+            f"The member has served {counted(count, 'backup')} of its backend of "
+            f"{size(case.facts.counts.backend_size_bytes)}."
         )
 
 

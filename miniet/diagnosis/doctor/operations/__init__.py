@@ -6,7 +6,7 @@ in RSS for minutes. So the ledger, the search for a spike's cause and the findin
 check `OPERATIONS` before they blame a structure.
 """
 
-from miniet.diagnosis.doctor.operations.maintenance import BACKUP, DEFRAGMENTATION
+from miniet.diagnosis.doctor.operations.maintenance import DEFRAGMENTATION
 from miniet.diagnosis.doctor.operations.model import Operation
 from miniet.diagnosis.doctor.operations.replication import SLOW_PEER, SNAPSHOT_SEND
 from miniet.diagnosis.doctor.operations.responses import (
@@ -29,6 +29,6 @@ OPERATIONS = {
     )
 }
 """The operations that use Go's heap. If the evidence is equal, an earlier one is the
-likelier cause. `BACKUP` is not listed, because it uses only the page cache."""
+likelier cause. A backup is not listed, because it uses only the page cache."""
 
-__all__ = ["BACKUP", "OPERATIONS", "Operation"]
+__all__ = ["OPERATIONS", "Operation"]

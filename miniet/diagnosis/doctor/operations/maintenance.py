@@ -1,8 +1,8 @@
-"""Operations that read the whole database: defragmentation and backups."""
+"""The operation that reads the whole database: a defragmentation."""
 
 from collections.abc import Iterator
 
-from miniet.common.units import counted, size, utc
+from miniet.common.units import counted, utc
 from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.doctor.operations.model import Activity, Operation
 from miniet.diagnosis.doctor.thresholds import FLOOR_BYTES, RECENT_S
@@ -49,14 +49,6 @@ def _defragmentation_signs(facts: Facts) -> Iterator[str]:
         yield f"The member was defragmented {counted(count, 'time')} since startup."
 
 
-def _backup_signs(facts: Facts) -> Iterator[str]:
-    if count := facts.accepted_calls("Snapshot"):
-        yield (
-            f"The member has served {counted(count, 'backup')} of its backend of "
-            f"{size(facts.counts.backend_size_bytes)}."
-        )
-
-
 DEFRAGMENTATION = Operation(
     part=Part.DEFRAGMENTATION,
     kind="defragmentation",
@@ -69,22 +61,5 @@ DEFRAGMENTATION = Operation(
         "Compact before each defragmentation, and leave room for this peak in the "
         "memory limit."
     ),
-    is_routine=True,
-)
-BACKUP = Operation(
-    part=Part.MAPPED_FILE,
-    kind="page-cache",
-    name="a backup",
-    title="{} of the working set are page cache",
-    activity=lambda facts: Activity(is_shown=facts.accepted_calls("Snapshot") > 0),
-    signs=_backup_signs,
-    cost="A backup, or any other read of the data files, fills the container's page "
-    "cache without raising RSS.",
-    remedy=lambda _: (
-        "Page cache alone needs no higher limit. Alert on anonymous memory "
-        "(container_memory_rss) instead of the working set."
-    ),
-    price="The kernel reclaims the page cache before an OOM kill, but the kubelet "
-    "counts its active part when it ranks pods for eviction.",
     is_routine=True,
 )
