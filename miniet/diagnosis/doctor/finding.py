@@ -122,7 +122,7 @@ class Finding:
     """What `at_stake_bytes` counts, and how it is known."""
     steps: Sequence[Step]
     """The remedy."""
-    price: str
+    price: str = ""
     """Sentences on the cost of the steps, and on when they take effect."""
     estimated: Sequence[str] = ()
     """The basis of each estimated value."""

@@ -558,7 +558,6 @@ def limit_too_low(case: Case, needed: MemoryLimit) -> Finding | None:
             f"unreclaimable memory {needed.largest.situation.label}.",
         ),
         steps=[step],
-        price="",
         confidence=Confidence.LIKELY,
     )
 

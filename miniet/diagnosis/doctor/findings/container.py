@@ -84,7 +84,6 @@ def near_limit(case: Case) -> Finding | None:
         title=f"The member {title}",
         evidence=[*evidence, *_past_kills(case)],
         steps=[step],
-        price="",
     )
 
 
@@ -204,7 +203,6 @@ def pinned_files(case: Case) -> Finding | None:
         at_stake_bytes=held,
         basis="pages that would become reclaimable",
         steps=[by_hand(advice)],
-        price="",
         resident_bytes=held,
     )
 

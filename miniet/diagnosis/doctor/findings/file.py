@@ -62,7 +62,6 @@ def saved_alarm(case: Case) -> Finding | None:
             *filter(None, [prefixes]),
         ),
         steps=[by_hand(advice)],
-        price="",
     )
 
 

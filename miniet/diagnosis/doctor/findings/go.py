@@ -83,7 +83,6 @@ def frequent_collections(case: Case) -> Finding | None:
                     "of the large heap is fixed."
                 )
             ],
-            price="",
             confidence=Confidence.LIKELY,
         )
     if not facts.setting("GOGC"):

@@ -190,7 +190,6 @@ def _down(period: Period) -> Iterator[Finding]:
             steps=[
                 by_hand("Unless it was stopped on purpose, check its log and host.")
             ],
-            price="",
         )
 
 
@@ -276,7 +275,6 @@ def _remedy(period: Period, episode: Episode, present: Sequence[Finding]) -> Fin
         title="",
         evidence=(),
         steps=[by_hand(advice)],
-        price="",
         confidence=Confidence.LIKELY if episode.cause else Confidence.CERTAIN,
     )
 
@@ -304,7 +302,6 @@ def _quota(period: Period) -> Iterator[Finding]:
                 "live keys do, find out why they are not deleted."
             ),
         ],
-        price="",
         confidence=Confidence.LIKELY,
     )
 

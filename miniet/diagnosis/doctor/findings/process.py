@@ -58,7 +58,6 @@ def no_evidence(case: Case) -> Finding | None:
                 "pass its data directory instead."
             ),
         ],
-        price="",
     )
 
 
@@ -71,7 +70,6 @@ def no_wal(case: Case) -> Finding | None:
         title="The data directory has no WAL, so the raft log is unknown",
         evidence=("The raft log is the most common cause of high memory usage.",),
         steps=[by_hand("Run `miniet doctor` again with the member's --wal-dir.")],
-        price="",
     )
 
 
@@ -107,7 +105,6 @@ def unexplained(case: Case) -> Finding | None:
         title=f"About {rough_part(rest, whole)} of {size(whole)} are unexplained",
         evidence=sentences,
         steps=steps,
-        price="",
         resident_bytes=rest,
     )
 

@@ -180,7 +180,6 @@ def quota(case: Case) -> Finding | None:
         at_stake_bytes=space.fullest.size_bytes,
         basis="the whole backend, which becomes read-only",
         steps=space.steps(clear),
-        price="",
     )
 
 
