@@ -23,7 +23,7 @@ from miniet.probe.counts import ASSUMED_KEY_BYTES
 from miniet.probe.flags import parse_flag
 from miniet.probe.metrics import STARTED, MetricSample
 from miniet.probe.traffic import Traffic
-from miniet.releases import WAL_SEGMENT_BYTES, release_of
+from miniet.releases import QUOTA_BYTES, WAL_SEGMENT_BYTES, release_of
 
 DEFAULT_HEAP_FACTOR = 2.0
 """With the default GOGC, the heap grows to twice its live size."""
@@ -327,6 +327,11 @@ class MemberFacts(Traffic):
             self.tmpfs_bytes - self.counts.backend_size_bytes > WAL_SEGMENT_BYTES // 2
         )
         return has_wal and go_integer(self.setting("max-wals")) == 0
+
+    @property
+    def quota_bytes(self) -> int:
+        """The backend's quota, or its default if unknown; negative if disabled."""
+        return go_integer(self.setting("quota-backend-bytes")) or QUOTA_BYTES
 
     @property
     def has_no_space_alarm(self) -> bool:

@@ -9,10 +9,9 @@ from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.finding import Finding, How, Step
 from miniet.diagnosis.doctor.rates import peak_growth
 from miniet.diagnosis.doctor.thresholds import QUOTA_SHARE, ROOMY_SHARE, WASTE_BYTES_MIN
-from miniet.memory.go_numbers import go_integer
 from miniet.memory.predict.planned_member import pair_bytes
 from miniet.probe.flags import parse_flag
-from miniet.releases import BATCH_OPERATIONS, QUOTA_BYTES, REVISION_COMPACTION_S
+from miniet.releases import BATCH_OPERATIONS, REVISION_COMPACTION_S
 from miniet.server.settings.durations import NS_PER_S
 
 HOUR_S = 3600
@@ -172,7 +171,7 @@ def retained_batch_bytes(case: Case, retention: float) -> int:
     old = min(max(1, periods) * facts.counts.put_total, BATCH_OPERATIONS)
     live = facts.live_batch_bytes(BATCH_OPERATIONS - old)
     pages = live + round(old * pair_bytes(facts.mean_put_bytes))
-    quota = _quota_bytes(case)
+    quota = facts.quota_bytes
     return min(pages, quota) if quota > 0 else pages
 
 
@@ -197,7 +196,7 @@ def growth_note(case: Case, findings: Sequence[Finding]) -> str:
         f"etcd keeps history for {duration(kept_s(case, retention))} (the retention of "
         f"{duration(retention)} plus one compaction interval)."
     )
-    quota = _quota_bytes(case)
+    quota = facts.quota_bytes
     fitting = fitting_retention(case, quota, facts.live_data_bytes)
     if not fitting.forecast:
         return (
@@ -221,7 +220,3 @@ def _peak_bytes_per_s(case: Case) -> float:
     return peak_growth(
         samples, facts.counts.backend_in_use_bytes, facts.request_bytes_max
     )
-
-
-def _quota_bytes(case: Case) -> int:
-    return go_integer(case.facts.setting("quota-backend-bytes")) or QUOTA_BYTES

@@ -133,8 +133,6 @@ batches. Transactions and expiring leases also produce some batches."""
 FAN_OUT_MIN = 10
 """The watch events per write that count as fan-out. Fewer are normal: Kubernetes has
 one event for each API server."""
-BEHIND_ENTRIES = 5_000
-"""The default catch-up entries. A follower that is further behind needs a snapshot."""
 
 # Limits
 

@@ -28,7 +28,6 @@ from miniet.diagnosis.doctor.retention import (
     retention_s,
 )
 from miniet.memory.counts import Counts
-from miniet.memory.go_numbers import go_integer
 from miniet.memory.go_sizes import size_class
 from miniet.memory.parts import Entry, Method, Part
 from miniet.memory.predict import (
@@ -51,7 +50,7 @@ from miniet.memory.predict.raft_log import (
 )
 from miniet.probe.flags import Form
 from miniet.probe.traffic import DELETE_TOTAL, PUT_TOTAL
-from miniet.releases import CATCHUP_ENTRIES, MAX_REQUEST_BYTES, QUOTA_BYTES, release_of
+from miniet.releases import CATCHUP_ENTRIES, MAX_REQUEST_BYTES, release_of
 
 _WEEK_S = 7 * 24 * HOUR_S
 _RECALCULATED = (Part.RAFT_LOG, *OPERATIONS)
@@ -290,7 +289,7 @@ class _Projection:
             yield "Set both write rate and retention to predict the history size."
         elif scenario.retention_s == retention_s(self.case):
             yield "Compaction is assumed to run with the retention shown."
-        quota = go_integer(facts.setting("quota-backend-bytes")) or QUOTA_BYTES
+        quota = facts.quota_bytes
         stored = self.counts.backend_size_bytes
         growth = (scenario.writes_per_s or 0) * pair_bytes(self.put_bytes)
         is_full = 0 < quota <= facts.counts.backend_size_bytes

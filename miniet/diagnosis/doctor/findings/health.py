@@ -16,8 +16,9 @@ from miniet.diagnosis.doctor.finding import (
     run,
 )
 from miniet.diagnosis.doctor.space import Filler, Space, steps_without_sizes
-from miniet.diagnosis.doctor.thresholds import BEHIND_ENTRIES, QUOTA_SHARE
+from miniet.diagnosis.doctor.thresholds import QUOTA_SHARE
 from miniet.memory.health import Alarm, Member, RevisionSample
+from miniet.releases import CATCHUP_ENTRIES
 
 _SAFE_WHILE_CORRUPT = (
     "corrupt", "no-leader", "members-away", "member-behind", "no-response",
@@ -281,7 +282,7 @@ def member_behind(case: Case) -> Finding | None:
         return None
     newest = max(index for index, _ in applied)
     oldest, member = min(applied, key=lambda pair: pair[0])
-    if newest - oldest <= BEHIND_ENTRIES:
+    if newest - oldest <= CATCHUP_ENTRIES:
         return None
     return Finding(
         kind="member-behind",
@@ -290,7 +291,7 @@ def member_behind(case: Case) -> Finding | None:
         evidence=(
             f"{member.label} has applied {number(oldest)} of {number(newest)} raft "
             "entries. By default, the leader may send its whole backend to a "
-            f"follower that is more than {number(BEHIND_ENTRIES)} entries behind.",
+            f"follower that is more than {number(CATCHUP_ENTRIES)} entries behind.",
         ),
         steps=[
             by_hand(f"Check the disk latency and the network of {member.label}."),
