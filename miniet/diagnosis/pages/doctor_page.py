@@ -70,14 +70,12 @@ def doctor_page(
     diagnosis: Diagnosis,
     *,
     where: str = "",
-    needs: Sequence[Block] = (),
     is_brief: bool = False,
 ) -> Document:
     """Return a diagnosis as a page.
 
     Args:
         where: the sources, as the user named them.
-        needs: blocks to show instead of the memory limit section.
         is_brief: show only the causes, the ledger, the steps and one limit.
     """
     ledger, findings = diagnosis.ledger, folded(diagnosis.findings)
@@ -110,11 +108,11 @@ def doctor_page(
     subjects = [s for s in dict(diagnosis.not_judged) if findings or s == _PAGE_CACHE]
     notes += filter(None, [_not_checked(subjects)])
     if is_brief:
-        blocks += needs or _paragraph([one_limit(capture, diagnosis)[1]])
+        blocks += _paragraph([one_limit(capture, diagnosis)[1]])
         notes = [each for each in notes if each not in diagnosis.background]
         blocks += _paragraph([f"Note: {notes[0]}", *notes[1:]] if notes else [])
     else:
-        blocks += needs or limit_blocks(capture, diagnosis)
+        blocks += limit_blocks(capture, diagnosis)
         blocks += [Heading("Notes"), *map(Paragraph, notes)] if notes else []
     return Document(_title(capture, where), blocks)
 
@@ -302,10 +300,10 @@ def two_limits(diagnosis: Diagnosis) -> tuple[str, Block]:
     """
     limit, observed = diagnosis.limits[0], diagnosis.observed_limit
     lower, column, sentence = observed, "observed", ""
-    if diagnosis.limit_during_fixes not in (None, observed):
-        lower, column = diagnosis.limit_during_fixes, "with fixes"
-        sentence = _during_fixes(diagnosis)
-    elif _has_lighter_traffic(diagnosis) and not diagnosis.limit_during_fixes:
+    if (needed := diagnosis.limit_during_fixes) and needed != observed:
+        lower, column = needed, "with fixes"
+        sentence = _during_fixes(diagnosis, needed)
+    elif _has_lighter_traffic(diagnosis) and not needed:
         lower, column = diagnosis.same_traffic_limit, "same traffic"
         sentence = _second_limit(diagnosis, limit)
     is_worst_case = bool(observed and observed.limit_bytes < limit.limit_bytes)
@@ -402,10 +400,7 @@ def _raft_log_fix(diagnosis: Diagnosis) -> str:
     return "".join(map(flags_text, diagnosis.limits[0].savings[:1]))
 
 
-def _during_fixes(diagnosis: Diagnosis) -> str:
-    needed = diagnosis.limit_during_fixes
-    if needed is None:
-        return ""
+def _during_fixes(diagnosis: Diagnosis, needed: MemoryLimit) -> str:
     advised = limit_text(needed.limit_bytes, needed.go_limit_bytes)
     return (
         f"The fixes need {advised}: that covers their steps, and then a full raft log "
