@@ -51,7 +51,8 @@ MAY_IMPORT: dict[str, set[str]] = {
         "memory.go_memory",
         "memory.structures",
     },
-    "memory.bookkeeping": {"memory.etcd_sizes", "memory.go_sizes", "mvcc", "raft"},
+    "memory.bookkeeping": {"memory.etcd_sizes", "memory.go_sizes"}
+    | {"mvcc", "raft", "watch"},
     "memory.datadir": {"backend", "engine", "memory", "mvcc", "raft", "wal"},
     "memory.inspection": COMPONENTS | MODEL | {"memory.datadir"},
     "trace": COMPONENTS | MODEL | {"report", "server"},

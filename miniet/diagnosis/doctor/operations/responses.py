@@ -62,7 +62,7 @@ def _keys_only_bytes(facts: Facts, group: RequestGroup) -> int:
     means that they were smaller then.
     """
     is_older = (group.last_s or inf) < facts.total(STARTED)
-    # A read with a limit is already paginated, and may be a page of `miniet keys`.
+    # A read with a limit is already paginated.
     is_whole_list = group.is_keys_only and not group.has_limit
     if is_older or not (is_whole_list and facts.release.reads_values_for_keys):
         return 0
