@@ -6,7 +6,6 @@ from math import inf
 
 from miniet.clock import Clock
 from miniet.memory.capture import Capture
-from miniet.memory.compare import Growth, compare
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,8 +26,7 @@ class Timeline:
     """Up to `points_max` captures of a server, which cover its whole run.
 
     When the timeline is full, it drops every second point and doubles the time between
-    points, so that the points stay evenly spread. `peak` is kept even if its point is
-    dropped.
+    points, so that the points stay evenly spread.
 
         while working:
             sleep(timeline.step())
@@ -38,7 +36,7 @@ class Timeline:
         period_s: initial interval between two points, in seconds.
         points_max: 4 or more.
 
-    Memory: `points_max` captures plus the peak capture, a few KiB each without tracing.
+    Memory: `points_max` captures, a few KiB each without tracing.
     """
 
     def __init__(
@@ -61,9 +59,6 @@ class Timeline:
         self.points: list[Point] = []
         """The points in time order. The first and the newest capture are always
         kept."""
-        self.peak: Point | None = None
-        """The point with the highest RSS so far, even if it was dropped from
-        `points`."""
 
     def step(self) -> float:
         """Take a capture if it is time for one.
@@ -84,22 +79,7 @@ class Timeline:
             del self.points[1:-1:2]
             self.period_s *= 2
         self.points.append(point)
-        if self.peak is None or point.resident_bytes > self.peak.resident_bytes:
-            self.peak = point
         # Schedule from the end of this capture, so that a slow capture is not followed
         # immediately by the next.
         self._due_s = self._clock.monotonic_s() + self.period_s
         return point
-
-    def growth(self, begin_s: float = 0.0, end_s: float = inf) -> Growth:
-        """Compare the first and the last point between `begin_s` and `end_s`.
-
-        Raises:
-            ValueError: there is no point between these times.
-        """
-        inside = [p.capture for p in self.points if begin_s <= p.time_s <= end_s]
-        if not inside:
-            raise ValueError(
-                f"the timeline has no samples between {begin_s:g} s and {end_s:g} s"
-            )
-        return compare(inside[0], inside[-1])

@@ -6,7 +6,6 @@ import pytest
 
 from miniet.clock import ManualClock
 from miniet.memory.capture import Capture
-from miniet.memory.compare import Change
 from miniet.memory.process import ProcessMemory
 from miniet.memory.timeline import Timeline
 from tests.unit.memory.captures import capture
@@ -82,43 +81,15 @@ def test_long_timeline_is_downsampled_to_points_max(
     assert source.count < 60
 
 
-def test_timeline_remembers_the_peak_after_downsampling_drops_its_point(
-    clock: ManualClock, source: Source
-) -> None:
-    timeline = Timeline(source.read, clock, points_max=4)
-    run(timeline, clock, 3)
-    source.resident_bytes = 9_000
-    spike_s = timeline.take().time_s
-    source.resident_bytes = 2_000
-    run(timeline, clock, 500)
-    assert timeline.peak is not None
-    assert timeline.peak.resident_bytes == 9_000
-    assert timeline.peak.time_s == spike_s
-    assert 9_000 not in [point.resident_bytes for point in timeline.points]
-
-
-def test_growth_is_measured_between_the_first_and_last_samples_of_a_time_range(
-    clock: ManualClock, source: Source
-) -> None:
-    timeline = Timeline(source.read, clock)
-    for resident_bytes in (1_000, 5_000, 7_000, 3_000):
-        source.resident_bytes = resident_bytes
-        clock.advance(timeline.step())
-    assert timeline.growth().process == (Change("resident_bytes", 1_000, 3_000),)
-    growth = timeline.growth(0.5, 2.5)
-    assert growth.process == (Change("resident_bytes", 5_000, 7_000),)
-    assert growth.seconds == 1.0
-    with pytest.raises(ValueError, match="no samples between 7 s and 9 s"):
-        timeline.growth(7, 9)
-
-
-def test_peak_is_zero_when_the_process_cannot_be_read(
+def test_rss_of_a_point_is_zero_when_the_process_cannot_be_read(
     clock: ManualClock,
 ) -> None:
     timeline = Timeline(lambda: capture(process=None), clock)
-    timeline.step()
-    assert timeline.peak is not None
-    assert timeline.peak.resident_bytes == 0
+    assert timeline.take().resident_bytes == 0
+
+
+def test_point_has_the_rss_of_its_capture(clock: ManualClock, source: Source) -> None:
+    assert Timeline(source.read, clock).take().resident_bytes == 1_000
 
 
 @pytest.mark.parametrize(("period_s", "points_max"), [(0.0, 8), (1.0, 3)])
