@@ -206,17 +206,15 @@ def grown_capacity(start: int, count: int, item_bytes: int, go: Go) -> int:
     return capacity
 
 
-def mean_capacity(start: int, mean_count: float, item_bytes: int, go: Go) -> float:
+def mean_capacity(mean_count: float, item_bytes: int, go: Go) -> float:
     """Return the mean capacity of slices that hold `mean_count` items on average.
 
     For a fractional mean such as 2.5, each slice is assumed to hold either 2 or 3
     items.
     """
     below = int(mean_count)
-    few = grown_capacity(start, below, item_bytes, go)
-    if below == mean_count:
-        return few
-    many = grown_capacity(start, below + 1, item_bytes, go)
+    few = grown_capacity(0, below, item_bytes, go)
+    many = grown_capacity(0, below + 1, item_bytes, go)
     return few + (many - few) * (mean_count - below)
 
 

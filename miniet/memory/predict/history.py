@@ -18,7 +18,7 @@ After the compaction, the counts show one revision, but etcd still holds eight s
 
 from miniet.memory.counts import Counts
 from miniet.memory.etcd_sizes import REVISION_BYTES
-from miniet.memory.go_sizes import grown_capacity, next_capacity
+from miniet.memory.go_sizes import Go, grown_capacity
 from miniet.memory.predict import calibration as fitted
 from miniet.memory.predict.profiles import Profile
 
@@ -30,21 +30,19 @@ class KeyArray:
     and the slice's capacity shrinks. When the slice grows, only its items are copied.
     """
 
-    __slots__ = ("_profile", "capacity", "length", "slots")
+    __slots__ = ("_go", "capacity", "length", "slots")
 
-    def __init__(self, profile: Profile) -> None:
-        self._profile = profile
+    def __init__(self, go: Go) -> None:
+        self._go = go
         self.length = 0
         self.capacity = 0
         self.slots = 0
 
     def grow(self, length: int) -> None:
         """Append until the slice holds `length` revisions."""
-        go = self._profile.go
-        while self.capacity < length:
-            needed = max(self.length, self.capacity) + 1
-            self.capacity = next_capacity(self.capacity, needed, REVISION_BYTES, go)
-            self.slots = self.capacity
+        if self.capacity < length:
+            self.slots = grown_capacity(self.capacity, length, REVISION_BYTES, self._go)
+            self.capacity = self.slots
         self.length = length
 
     def cut(self, count: int) -> None:
@@ -146,7 +144,7 @@ class History:
             return is_compacted
         mean = counts.index_revision_count / self.array_count
         if self._arrays is None:
-            self._arrays = (KeyArray(self._profile), KeyArray(self._profile))
+            self._arrays = (KeyArray(self._profile.go), KeyArray(self._profile.go))
         if is_compacted and not is_restarted and counts.index_cut_revision_count:
             cut = round(counts.index_cut_revision_count / self.array_count)
             left = max(1, counts.index_compacted_revision_count / self.array_count)

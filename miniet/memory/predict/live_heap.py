@@ -113,7 +113,7 @@ def _average_arrays(counts: Counts, profile: Profile, history: History) -> Band:
     """Predict the arrays of keys that all have the same history; see `KeyArray`."""
     keys = counts.index_key_count
     mean_count = counts.index_generation_count / keys
-    slots = keys * mean_capacity(0, mean_count, GENERATION_BYTES, profile.go)
+    slots = keys * mean_capacity(mean_count, GENERATION_BYTES, profile.go)
     arrays = REVISION_BYTES * history.array_count * history.array_slots
     used = REVISION_BYTES * counts.index_revision_count
     revisions = Band(round(min(arrays, used)), round(arrays), round(1.1 * arrays))

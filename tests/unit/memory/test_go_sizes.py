@@ -84,7 +84,7 @@ def test_append_beyond_double_capacity_allocates_only_the_needed_size() -> None:
 
 
 def test_mean_slice_capacity_is_interpolated_for_a_fractional_length() -> None:
-    assert mean_capacity(0, 4.25, 16, GO_1_19) == 5  # three in four 4, one 8
+    assert mean_capacity(4.25, 16, GO_1_19) == 5  # three in four 4, one 8
 
 
 @pytest.mark.parametrize(("count", "taken"), [(0, 48), (1, 192), (9, 336)])
