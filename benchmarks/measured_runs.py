@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from miniet.memory.counts import Counts
+from miniet.memory.etcd_sizes import FILE_BYTES_MIN
 from miniet.memory.predict import (
     GoModel,
     PlannedMember,
@@ -22,7 +23,6 @@ from miniet.memory.predict import (
     Profile,
     profile_of,
 )
-from miniet.memory.predict.planned_member import FILE_BYTES_MIN
 from miniet.releases import CATCHUP_ENTRIES
 
 DATA = Path(__file__).parent / "data"

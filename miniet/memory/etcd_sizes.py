@@ -14,3 +14,7 @@ PAIR_BYTES = 14
 RECORD_BYTES = 16 + 17 + PAIR_BYTES
 """What one revision takes in a page of the backend, besides its key and value: bbolt's
 element header, the revision as the element's key, and `PAIR_BYTES`."""
+PAGE_BYTES = 4096
+"""One page of the backend's file."""
+FILE_BYTES_MIN = 5 * PAGE_BYTES
+"""A new member's backend file."""

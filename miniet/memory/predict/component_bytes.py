@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from miniet.memory.capture import Capture
 from miniet.memory.components import COUNTERPARTS, Component
-from miniet.memory.predict.prediction import Band, Prediction
+from miniet.memory.predict.prediction import NOTHING, Band, Prediction
 
 
 def go_bytes(prediction: Prediction | None, component: Component) -> Band | None:
@@ -28,5 +28,5 @@ def predicted_bytes(prediction: Prediction | None, parts: Sequence[str]) -> Band
     """Return the total predicted bytes of the Go components `parts`."""
     if prediction is None:
         return None
-    bands = [prediction.components.get(part, Band(0, 0, 0)) for part in parts]
-    return sum(bands, Band(0, 0, 0))
+    bands = [prediction.components.get(part, NOTHING) for part in parts]
+    return sum(bands, NOTHING)

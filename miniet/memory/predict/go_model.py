@@ -11,7 +11,7 @@ from miniet.memory.predict.heap_pages import HeapPages
 from miniet.memory.predict.history import History
 from miniet.memory.predict.live_heap import around, exactly, live_heap
 from miniet.memory.predict.mapped_pages import MappedPages
-from miniet.memory.predict.prediction import Band, Prediction
+from miniet.memory.predict.prediction import NOTHING, Band, Prediction
 from miniet.memory.predict.process import (
     burst,
     churn,
@@ -154,12 +154,10 @@ class GoModel:
         for key, size in (measured or {}).items():
             components[key] = around(size, PROFILE_NOISE)
         components.update(known or {})
-        live = sum(components.values(), Band(0, 0, 0))
+        live = sum(components.values(), NOTHING)
         heap = self._heap.step(
             live,
-            dropped=(
-                Band(0, 0, 0) if is_restarted else dropped(counts, before, self._rule)
-            ),
+            dropped=NOTHING if is_restarted else dropped(counts, before, self._rule),
             burst=burst(counts, before, self._profile, is_restarted=is_restarted),
             churn=work,
             settled_bytes=settled_bytes(counts, before, self._rule, work),

@@ -9,9 +9,7 @@ stay resident until the kernel needs them.
 """
 
 from miniet.memory.predict import calibration as fitted
-from miniet.memory.predict.prediction import Band
-
-NOTHING = Band(0, 0, 0)
+from miniet.memory.predict.prediction import NOTHING, Band
 
 
 def heap_goal(live: float, gogc: int = 100) -> float:

@@ -7,14 +7,11 @@ kernel to read it in. Later, reads make pages resident. Writes do not use the ma
 from dataclasses import replace
 
 from miniet.memory.counts import Counts
+from miniet.memory.etcd_sizes import FILE_BYTES_MIN
 from miniet.memory.predict import calibration as fitted
 from miniet.memory.predict.live_heap import is_catching_up
-from miniet.memory.predict.prediction import Band
+from miniet.memory.predict.prediction import NOTHING, Band
 from miniet.releases import BATCH_OPERATIONS
-
-NOTHING = Band(0, 0, 0)
-FRESH_BYTES = 5 * 4096
-"""Size of a new member's backend file."""
 
 
 def defragmented_length(size: int, step_bytes: int) -> int:
@@ -103,7 +100,7 @@ class MappedPages:
         power of two instead.
         """
         step = self._step_bytes
-        if size <= FRESH_BYTES or not step:
+        if size <= FILE_BYTES_MIN or not step:
             return Band(size, size, size)
         if size >= step:
             return Band(size, size + step // 2, size + step)

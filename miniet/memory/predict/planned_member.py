@@ -11,12 +11,11 @@ from dataclasses import replace
 from math import ceil
 
 from miniet.memory.counts import Counts
-from miniet.memory.etcd_sizes import RECORD_BYTES
+from miniet.memory.etcd_sizes import FILE_BYTES_MIN, PAGE_BYTES, RECORD_BYTES
 from miniet.memory.predict.calibration import puts_per_batch
 from miniet.memory.predict.profiles import Profile
 from miniet.releases import CATCHUP_ENTRIES, LogPosition
 
-PAGE_BYTES = 4096
 FILL_SHARE = 0.9
 """Fraction of a page that bbolt fills with revisions before it splits the page."""
 REQUEST_BYTES = 20
@@ -28,7 +27,6 @@ BOOT_ENTRIES = 4
 name and the cluster version."""
 BOOT_ENTRY_BYTES = 60
 """Mean size of the entries that a member writes at startup."""
-FILE_BYTES_MIN = 5 * PAGE_BYTES
 
 
 class PlannedMember:

@@ -23,6 +23,9 @@ class Band:
         return Band(low, min(max(self.likely, low), high), high)
 
 
+NOTHING = Band(0, 0, 0)
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Prediction:
     """The predicted memory of a process at one moment."""

@@ -11,11 +11,9 @@ from dataclasses import replace
 from miniet.memory.counts import Counts
 from miniet.memory.predict import calibration as fitted
 from miniet.memory.predict.live_heap import around, is_catching_up
-from miniet.memory.predict.prediction import Band
+from miniet.memory.predict.prediction import NOTHING, Band
 from miniet.memory.predict.profiles import Profile
 from miniet.releases import BATCH_OPERATIONS, WAL_SEGMENT_BYTES, LogPosition, Truncation
-
-NOTHING = Band(0, 0, 0)
 
 
 def churn(counts: Counts, before: Counts, *, is_restarted: bool) -> Band:

@@ -2,8 +2,8 @@
 
 import pytest
 
-from miniet.memory.predict.heap_pages import NOTHING, HeapPages
-from miniet.memory.predict.prediction import Band
+from miniet.memory.predict.heap_pages import HeapPages
+from miniet.memory.predict.prediction import NOTHING, Band
 
 MIB = 2**20
 LIVE = 1_012

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 from miniet.memory.counts import Counts
 from miniet.memory.predict import profile_of
-from miniet.memory.predict.prediction import Band
-from miniet.memory.predict.process import NOTHING, burst, churn, dropped, outside_heap
+from miniet.memory.predict.prediction import NOTHING, Band
+from miniet.memory.predict.process import burst, churn, dropped, outside_heap
 
 MIB = 2**20
 PROFILE = profile_of("3.4")
