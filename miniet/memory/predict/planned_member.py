@@ -67,20 +67,25 @@ class PlannedMember:
         self._deleted_last = 0  # number of keys that the latest revision deleted
         self._key_bytes = 0.0  # mean key length
         self._revisions = self._dead_revisions = 0
-        self._cut_revisions = self._compacted_revisions = 0
         self._revision, self._compact_revision = 1, -1
         self._stored = self._stored_live = 0.0
-        self._file_bytes = self._opened_bytes = FILE_BYTES_MIN
-        self._read_bytes = 0
-        self._put_total = self._put_bytes = 0
+        self._file_bytes = FILE_BYTES_MIN
+        self._leases = self._attached = 0
+        self._watcher_key_bytes = 0
+        self._start(BOOT_ENTRIES)
+
+    def _start(self, entry_count: int) -> None:
+        """Reset the state of the process, and append the entries of its startup."""
+        self._opened_bytes = self._file_bytes
+        self._read_bytes = self._put_total = self._put_bytes = 0
+        self._cut_revisions = self._compacted_revisions = 0
         self._batch = (0, 0)
-        self._leases = self._leases_max = 0
-        self._attached = self._attached_max = self._queued = 0
+        self._leases_max, self._attached_max = self._leases, self._attached
+        self._queued = self._leases
         self._connections = self._streams = 0
         self._watchers = self._range_watchers = self._watched_keys = 0
-        self._watcher_key_bytes = 0
         self._held_response = self._response_max = self._range_max = 0
-        self._append(BOOT_ENTRIES, BOOT_ENTRY_BYTES)
+        self._append(entry_count, BOOT_ENTRY_BYTES)
 
     @property
     def is_cut_open(self) -> bool:
@@ -201,16 +206,7 @@ class PlannedMember:
         self._drop(self._snapshot_index + 1 - self._first_index)
         self._truncated_at = self._last_index
         self._snapshot_range = (self._snapshot_index, self._snapshot_index)
-        self._opened_bytes = self._file_bytes
-        self._read_bytes = self._put_total = self._put_bytes = 0
-        self._cut_revisions = self._compacted_revisions = 0
-        self._batch = (0, 0)
-        self._leases_max, self._attached_max = self._leases, self._attached
-        self._queued = self._leases
-        self._connections = self._streams = 0
-        self._watchers = self._range_watchers = self._watched_keys = 0
-        self._held_response = self._response_max = self._range_max = 0
-        self._append(2, BOOT_ENTRY_BYTES)
+        self._start(2)
 
     def read(self, value_bytes: int) -> None:
         """Model small reads whose values total `value_bytes`."""
