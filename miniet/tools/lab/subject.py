@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
-from itertools import islice
+from itertools import batched
 from types import TracebackType
 from typing import Protocol, Self
 
@@ -143,19 +143,15 @@ class Subject:
         return self.client.put_all(pairs, in_flight=in_flight, on_put=self._advance)
 
     def put_together(
-        self,
-        pairs: Iterable[tuple[bytes, bytes]],
-        *,
-        total: int | None = None,
-        text: str = "putting",
+        self, pairs: Iterable[tuple[bytes, bytes]], *, total: int | None = None
     ) -> int:
         """Write key-value pairs in txns of 100, and return the last revision.
 
         A key must not occur twice within one txn.
         """
-        self.begin(text, total)
+        self.begin("putting", total)
         revision = 0
-        for batch in _batches(iter(pairs)):
+        for batch in batched(pairs, TXN_PUTS, strict=False):
             revision = self.client.put_together(batch)
             self._advance(len(batch))
         return revision
@@ -306,10 +302,3 @@ class Subject:
         if self._has_timeline:
             self.sample()
         work()
-
-
-def _batches(
-    pairs: Iterator[tuple[bytes, bytes]],
-) -> Iterator[list[tuple[bytes, bytes]]]:
-    while batch := list(islice(pairs, TXN_PUTS)):
-        yield batch
