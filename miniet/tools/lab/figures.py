@@ -6,7 +6,8 @@ from dataclasses import replace
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
 from miniet.memory.go_numbers import go_integer
-from miniet.releases import CATCHUP_ENTRIES, release_of
+from miniet.memory.predict.raft_log import LogLength
+from miniet.releases import release_of
 from miniet.tools.lab.run import Stage, Variant
 
 
@@ -54,10 +55,10 @@ def counts_of(variant: Variant, name: str) -> Counts:
     return stage_of(variant, name).capture.counts
 
 
-def snapshot_count(capture: Capture) -> int:
-    """Return the effective --snapshot-count, or the release's default if unknown."""
-    default = release_of(capture.profile).snapshot_count
-    return _flag(capture, "snapshot-count", default)
+def log_length(capture: Capture) -> LogLength:
+    """Return the raft log's flags; an unknown flag has the release's default."""
+    flags = {n.removeprefix("experimental-"): text for n, text in capture.flags.items()}
+    return LogLength.of(release_of(capture.profile), flags)
 
 
 def snapshot_period(capture: Capture) -> int:
@@ -65,8 +66,7 @@ def snapshot_period(capture: Capture) -> int:
 
     The count excludes the entry that triggers the next truncation.
     """
-    rule = release_of(capture.profile).truncation(snapshot_count(capture))
-    return rule.interval - 1
+    return log_length(capture).interval - 1
 
 
 def etcd_of(variant: Variant) -> str:
@@ -83,17 +83,6 @@ def peak_growth(before: Capture, after: Capture) -> int | None:
     return None if peak is None else max(peak - before.process.resident_bytes, 0)
 
 
-def catchup_entries(capture: Capture) -> int:
-    """Return how many entries stay in the raft log after a truncation."""
-    return _flag(capture, "snapshot-catchup-entries", CATCHUP_ENTRIES)
-
-
 def byte_limit(capture: Capture) -> int:
     """Return miniet's --max-raft-log-bytes; 0 without one."""
-    return _flag(capture, "max-raft-log-bytes", 0)
-
-
-def _flag(capture: Capture, name: str, default: int) -> int:
-    text = capture.flags.get(name) or capture.flags.get(f"experimental-{name}", "")
-    value = go_integer(text)
-    return default if value is None else value
+    return go_integer(capture.flags.get("max-raft-log-bytes", "")) or 0

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from itertools import repeat
 
 from miniet.memory.capture import Capture
-from miniet.tools.lab.figures import catchup_entries, snapshot_count, snapshot_period
+from miniet.tools.lab.figures import log_length, snapshot_period
 from miniet.tools.lab.subject import Subject
 
 _POLLS, _POLL_S = 20, 0.05
@@ -24,7 +24,8 @@ def put_across_snapshots(
     """Put a key-value pair `puts` times, with captures around each raft snapshot."""
     subject.begin(text, puts)
     capture = subject.read()
-    if capture.go and snapshot_period(capture) < snapshot_count(capture):
+    length = log_length(capture)
+    if capture.go and snapshot_period(capture) < length.snapshot_count:
         # etcd 3.6 truncates every 101 entries, and each capture reads its whole WAL.
         # These truncations are all alike, so capture only the last one.
         skipped = max(puts - snapshot_period(capture) - 1, 0)
@@ -33,7 +34,7 @@ def put_across_snapshots(
     while (until := _entries_until_snapshot(capture)) <= puts:
         puts -= until
         subject.put_more(repeat(pair, until - 1))
-        if capture.counts.raft_last_index + until > catchup_entries(capture) + 1:
+        if capture.counts.raft_last_index + until > length.catch_up_count + 1:
             longest = subject.sample()
             subject.put_more([pair])
             _await_truncation(subject, longest)
@@ -56,7 +57,7 @@ def _entries_until_snapshot(capture: Capture) -> int:
 
 def _await_truncation(subject: Subject, before: Capture) -> None:
     """Wait for the truncation, on releases that truncate after a disk snapshot."""
-    if snapshot_period(before) < snapshot_count(before):
+    if snapshot_period(before) < log_length(before).snapshot_count:
         return
     for _ in range(_POLLS):
         if subject.read().counts.raft_first_index > before.counts.raft_first_index:

@@ -23,12 +23,11 @@ from miniet.report.document import Bar, BarChart, Document, Facts, Paragraph
 from miniet.tools.lab.charts import PREDICTED, bar_charts
 from miniet.tools.lab.figures import (
     byte_limit,
-    catchup_entries,
     counts_of,
     has_stage,
     leaders,
+    log_length,
     log_source,
-    snapshot_count,
     stage_of,
 )
 from miniet.tools.lab.labels import stage_label
@@ -156,7 +155,7 @@ def explain(variants: Sequence[Variant]) -> Findings:
     return Findings(
         verdict=[
             f"{_cause(first)} {_fix()}, from etcd 3.6 on.",
-            _length(end).explain(end.counts.raft_entry_count),
+            log_length(end).explain(end.counts.raft_entry_count),
         ],
         tables=[_table(variants), *_later(first)],
         charts=[*_sizes(compared), *_resident(first)],
@@ -283,11 +282,6 @@ def _evidence(stage: Stage) -> Facts | None:
     return Facts(rows) if rows else None
 
 
-def _length(capture: Capture) -> LogLength:
-    release = release_of(capture.profile)
-    return LogLength(release, snapshot_count(capture), catchup_entries(capture))
-
-
 def _profiles(capture: Capture) -> list[Profile]:
     """Return the etcd builds to predict for: first the one that ran or was emulated.
 
@@ -329,12 +323,13 @@ def _caveats(variants: Sequence[Variant]) -> str:
     )
     fixed = _fixed(variants)
     if fixed is None:
-        longest = _length(stage_of(variants[0], "defragmented").capture).longest
+        longest = log_length(stage_of(variants[0], "defragmented").capture).longest
         return (
             f"{text} This run does not show the fix; without it, the raft log can keep "
             f"about {rough_size(longest * VALUE_BYTES)} of such values (predicted)."
         )
-    used = [snapshot_count(fixed), catchup_entries(fixed)]
+    length = log_length(fixed)
+    used = [length.snapshot_count, length.catch_up_count]
     if used == [*_advised().values()]:
         return text
     values = " and ".join(dict.fromkeys(map(number, used)))
@@ -350,7 +345,7 @@ def _table(variants: Sequence[Variant]) -> Table:
         end = stage_of(variant, "defragmented")
         name = variant.name
         if end.capture is fixed:
-            kept = counted(catchup_entries(end.capture), "entry", "entries")
+            kept = counted(log_length(end.capture).catch_up_count, "entry", "entries")
             name = f"the fix, with {kept}"
         rows[f"follower {variant.member}" if variant.member else name] = end
     counts = [stage.capture.counts for stage in rows.values()]

@@ -19,8 +19,8 @@ from miniet.report.chart import Chart, Series
 from miniet.tools.lab.charts import PREDICTED, bar_charts
 from miniet.tools.lab.costs import Cost, cost_columns, cost_of, method_of
 from miniet.tools.lab.figures import (
-    catchup_entries,
     leaders,
+    log_length,
     log_source,
     snapshot_period,
 )
@@ -201,7 +201,7 @@ def _table(variants: Sequence[Variant]) -> Table:
         {
             "value": [name.replace(" --emulate=", ", as ") for name in names],
             "interval": map(snapshot_period, ends),
-            "catch-up": map(catchup_entries, ends),
+            "catch-up": (log_length(end).catch_up_count for end in ends),
             f"peak, {source}": [peak.raft_entry_count for peak in peaks],
             f"kept, {source}": [
                 each.raft_entry_count if each else "all" for each in truncated

@@ -20,9 +20,9 @@ from miniet.tools.lab.charts import bar_charts
 from miniet.tools.lab.errors import LabError
 from miniet.tools.lab.figures import (
     by_setup,
-    catchup_entries,
     has_stage,
     leaders,
+    log_length,
     log_source,
     snapshot_period,
     stage_of,
@@ -298,7 +298,8 @@ def _answer(returns: Sequence[_Return], holds: Sequence[_Hold]) -> str:
 
 
 def _settings(capture: Capture) -> str:
-    return f"{number(snapshot_period(capture))} / {number(catchup_entries(capture))}"
+    catch_up = log_length(capture).catch_up_count
+    return f"{number(snapshot_period(capture))} / {number(catch_up)}"
 
 
 def _log_and_transfer(each: _Return) -> tuple[int | str, str]:
