@@ -116,20 +116,14 @@ def read_snapshot(
 
 
 def set_tracing(
-    endpoint: str,
-    on: bool,
-    *,
-    credentials: Credentials = NO_CREDENTIALS,
-    frame_count: int = 0,
+    endpoint: str, on: bool, *, credentials: Credentials = NO_CREDENTIALS
 ) -> None:
     """Switch the memory tracing of a miniet server on or off.
 
-    Args:
-        frame_count: stack frames to keep per allocation; 0 uses the server's default.
     Raises:
         ClientError: the server does not respond, or is a real etcd.
     """
-    request = memory_pb2.SetTracingRequest(on=on, frame_count=frame_count)
+    request = memory_pb2.SetTracingRequest(on=on)
     with EtcdClient(endpoint, credentials=credentials) as client:
         try:
             client.call(
