@@ -168,12 +168,15 @@ class Counts:
     def of_parts(cls, **parts: object) -> Self:
         """Read the counts from some fields of `ServerStatistics`; the others are 0."""
         statistics = SimpleNamespace(**parts)
-        return cls(
-            **{
-                spec.name: _READERS[spec.name](statistics)
-                for spec in fields(cls)
-                if spec.metadata["source"].partition(".")[0] in parts
-            }
+        return cls(**{n: _READERS[n](statistics) for n in cls.names_in(*parts)})
+
+    @classmethod
+    def names_in(cls, *parts: str) -> frozenset[str]:
+        """Return the counts that are read from these fields of `ServerStatistics`."""
+        return frozenset(
+            spec.name
+            for spec in fields(cls)
+            if spec.metadata["source"].partition(".")[0] in parts
         )
 
     @classmethod

@@ -4,7 +4,7 @@ import os
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, replace
 from typing import Final
 
 from miniet.backend import (
@@ -43,20 +43,12 @@ from miniet.memory.prefixes import PrefixTally
 from miniet.mvcc.revision import parse_revision_key
 from miniet.releases import ARTICLE_RELEASE, release_of
 
-
-def _from(*components: str) -> frozenset[str]:
-    """Return the names of the `Counts` fields whose source is in `components`."""
-    return frozenset(
-        spec.name
-        for spec in fields(Counts)
-        if spec.metadata["source"].partition(".")[0] in components
-    )
-
-
 _HEAD_BYTES: Final = 128 * 1024
-_OF_CLIENTS: Final = _from("watch", "requests") | {"connection_count"}
-_OF_LOG: Final = _from("raft", "wal") | {"raft_data_bytes"}
-_OF_BACKEND: Final = _from("store", "lease", "backend") | {"index_array_bytes"}
+_OF_CLIENTS: Final = Counts.names_in("watch", "requests") | {"connection_count"}
+_OF_LOG: Final = Counts.names_in("raft", "wal") | {"raft_data_bytes"}
+_OF_BACKEND: Final = Counts.names_in("store", "lease", "backend") | {
+    "index_array_bytes"
+}
 _SPARE_SHARE: Final = 0.3
 """Where the length of a key's array is unknown, its likely size is this far from the
 lower to the upper bound. An array is seldom full, and seldom has just doubled."""
