@@ -94,11 +94,6 @@ class CompactionJob:
         )
 
     @property
-    def is_inside_index(self) -> bool:
-        """Whether the index is partly compacted."""
-        return bool(self._index_position)
-
-    @property
     def is_index_done(self) -> bool:
         """Whether the whole index is compacted."""
         return self._index_position is None

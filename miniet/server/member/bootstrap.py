@@ -99,6 +99,18 @@ class BuiltMember:
         self.books = Bookkeeping(engine.store, engine.raft_storage, rule)
         engine.log_snapshots.on_applied = self.books.log.add
 
+    def note_restart(self, previous: BuiltMember | None) -> None:
+        """Tell the bookkeeping that this member has started on an existing log.
+
+        Args:
+            previous: this member before a restart without a WAL. Only its bookkeeping
+                knows the sizes of the older entries that etcd would read back.
+        """
+        if previous is not None:
+            self.books.log = previous.books.log
+            self.engine.log_snapshots.on_applied = self.books.log.add
+        self.books.log.restart(self.engine.raft_storage)
+
     def statistics(self) -> ServerStatistics:
         """Return the current statistics of every component."""
         engine = self.engine.statistics()
@@ -214,10 +226,7 @@ def build_member(
     is_restart = storage.last_index() > 0
     _restore(member, config, identity, new_engine)
     if is_restart:
-        if previous is not None:  # without a WAL, only it knows the older entries
-            member.books.log = previous.books.log
-            member.engine.log_snapshots.on_applied = member.books.log.add
-        member.books.log.restart(member.engine.raft_storage)
+        member.note_restart(previous)
     member.followed = followed
     if followed is not None and followed.release is not None:
         member.engine.follow(followed.release)

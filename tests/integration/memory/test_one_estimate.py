@@ -87,7 +87,7 @@ def test_writes_between_the_steps_of_a_compaction_are_counted():
 
 
 @pytest.mark.parametrize("kind", ["node", "memory-only", "durable"])
-def test_restart_holds_the_whole_wal_until_the_next_writes(kind, tmp_path):
+def test_restart_holds_a_large_wal_until_the_next_writes(kind, tmp_path):
     options = {"snapshot_catchup_entries": 10}
     if kind == "durable":
         options |= {"data_dir": tmp_path, "unsafe_no_fsync": True}
@@ -95,13 +95,16 @@ def test_restart_holds_the_whole_wal_until_the_next_writes(kind, tmp_path):
 
         def write(count):
             for _ in range(count):
-                (member if kind == "node" else member.client()).put("k", bytes(8000))
-            return in_etcd(member)["raft log"] / 8192
+                (member if kind == "node" else member.client()).put("k", bytes(32_000))
+            return in_etcd(member)["raft log"] / 32_768
 
-        assert write(500) < 120
+        assert write(220) < 120
         member.restart()
-        assert write(0) == pytest.approx(500, rel=0.03)
-        assert write(120) < 120
+        assert write(0) < 120  # etcd frees 7 MiB while it starts
+        write(180)
+        member.restart()
+        assert write(0) == pytest.approx(400, rel=0.03)
+        assert write(10) < 120
 
 
 @pytest.mark.parametrize("release", ["3.5", "3.6"])
