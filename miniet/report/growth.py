@@ -3,13 +3,13 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import fields
 
-from miniet.common.units import KIB, counted, number, signed_size, size
+from miniet.common.units import KIB, counted, number, signed_size, size, utc
 from miniet.memory.capture import Capture
 from miniet.memory.compare import Change, ComponentGrowth, Growth, compare
 from miniet.memory.components import GoComponent
 from miniet.memory.go_memory import GoMemory
 from miniet.report.document import Block, Document, Facts, Paragraph
-from miniet.report.labels import capture_label, field_label, moment
+from miniet.report.labels import capture_label, field_label
 from miniet.report.sheet import Column, Sheet
 
 LINES_MAX = 10
@@ -153,8 +153,8 @@ def growth_page(before: Capture, after: Capture) -> Document:
     blocks: list[Block] = [
         Facts(
             [
-                ("from", f"{capture_label(before)}, {moment(before.time_s)}"),
-                ("to", f"{capture_label(after)}, {moment(after.time_s)}"),
+                ("from", f"{capture_label(before)}, {utc(before.time_s)}"),
+                ("to", f"{capture_label(after)}, {utc(after.time_s)}"),
             ]
         ),
         *growth_sheets(before, after, growth),

@@ -1,7 +1,5 @@
 """Readable names for a capture, its time, and its fields."""
 
-from datetime import UTC, datetime
-
 from miniet.memory.capture import Capture
 
 _FIELDS = {
@@ -85,11 +83,6 @@ _FIELDS = {
 def field_label(name: str) -> str:
     """Return the label of a field of `Counts`, `ProcessMemory` or `GoMemory`."""
     return _FIELDS.get(name, name)
-
-
-def moment(time_s: float) -> str:
-    """Return a time in UTC, to the second."""
-    return datetime.fromtimestamp(time_s, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
 
 
 def capture_label(capture: Capture) -> str:

@@ -4,12 +4,10 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from miniet.memory.capture import Capture, Source
-from miniet.memory.components import Component, GoComponent
+from miniet.memory.components import COUNTERPARTS, Component, GoComponent
 from miniet.memory.predict.component_bytes import (
-    go_bytes,
     measured_bytes,
     predicted_bytes,
-    profile_bytes,
 )
 from miniet.memory.predict.prediction import Band, Prediction
 from miniet.report.sheet import Column, Scale, Sheet, error_text
@@ -118,8 +116,8 @@ def _component_row(
     return (
         component.label,
         traced.bytes_by_component.get(component, 0) if traced else None,
-        profile_bytes(capture, component),
-        go_bytes(prediction, component),
+        measured_bytes(capture, COUNTERPARTS[component]),
+        predicted_bytes(prediction, COUNTERPARTS[component]),
     )
 
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from miniet.cli.pages.costs import component_sheet, process_of_go_sheet
 from miniet.cli.pages.held import held_sheet
-from miniet.common.units import counted
+from miniet.common.units import counted, utc
 from miniet.diagnosis.doctor.ledger import Ledger, ledger_of
 from miniet.diagnosis.evidence.model import Evidence
 from miniet.diagnosis.pages.ledger import container_blocks, resident_sheet
@@ -14,7 +14,7 @@ from miniet.report.document import Block, Document, Facts, Paragraph
 from miniet.report.html.flame import Flame
 from miniet.report.html.flame_pages import flame_page
 from miniet.report.html.page import Page
-from miniet.report.labels import capture_label, field_label, moment
+from miniet.report.labels import capture_label, field_label
 
 _RUNNING = (
     "A member is running on these files, but this report shows its raft log and "
@@ -62,7 +62,7 @@ def file_notes(capture: Capture) -> Iterator[str]:
 
 
 def _about(capture: Capture) -> list[tuple[str, str]]:
-    rows = [("release", capture.profile), ("time", moment(capture.time_s))]
+    rows = [("release", capture.profile), ("time", utc(capture.time_s))]
     if capture.flags:
         # Upper-case names, such as GOGC, are environment variables.
         flags = (

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from miniet.common.units import counted
+from miniet.common.units import counted, utc
 from miniet.diagnosis.doctor.finding import Confidence, Finding, Severity
 from miniet.diagnosis.doctor.timeline import EventKind
 from miniet.diagnosis.pages import cluster_page as cluster
@@ -13,7 +13,6 @@ from miniet.diagnosis.pages.ledger import container_blocks, stack_of
 from miniet.diagnosis.pages.prefixes import keys_page
 from miniet.report.document import Block, Heading, Paragraph
 from miniet.report.html.page import Badge, Card, Page, Symbol
-from miniet.report.labels import moment
 from miniet.report.palette import PARTS
 from miniet.report.series import Event, Point, Track
 
@@ -91,7 +90,7 @@ def diagnosis_page(members: Sequence[MemberReport], ages: Sequence[Age] = ()) ->
         about=(
             ", ".join(dict.fromkeys(m.evidence.capture.product for m in members)),
             counted(len(ages or members), "member") if is_cluster else main.where,
-            moment(capture.time_s) if capture.time_s else "",
+            utc(capture.time_s) if capture.time_s else "",
         ),
         summary=[*map(Paragraph, cluster.differences(current))]
         if is_cluster

@@ -3,18 +3,7 @@
 from collections.abc import Sequence
 
 from miniet.memory.capture import Capture
-from miniet.memory.components import COUNTERPARTS, Component
 from miniet.memory.predict.prediction import NOTHING, Band, Prediction
-
-
-def go_bytes(prediction: Prediction | None, component: Component) -> Band | None:
-    """Return the predicted bytes of a component in etcd."""
-    return predicted_bytes(prediction, COUNTERPARTS[component])
-
-
-def profile_bytes(capture: Capture, component: Component) -> int | None:
-    """Return the bytes of a component in etcd's heap profile, if there is one."""
-    return measured_bytes(capture, COUNTERPARTS[component])
 
 
 def measured_bytes(capture: Capture, parts: Sequence[str]) -> int | None:

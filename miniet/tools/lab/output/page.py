@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator
 
+from miniet.common.units import utc
 from miniet.report.document import Block, Command, Document, Facts, Heading, Paragraph
 from miniet.report.html.page import Badge, Fold, Page
-from miniet.report.labels import moment
 from miniet.report.palette import PARTS
 from miniet.tools.lab.output.moments import Split, tracks_of
 from miniet.tools.lab.output.stages import stage_sheets, table_sheet
@@ -16,7 +16,7 @@ def lab_page(run: Run, split: Split) -> Page:
     return Page(
         headline=run.question,
         status=Badge(f"Lab: {run.scenario}"),
-        about=(run.target, moment(run.time_s)),
+        about=(run.target, utc(run.time_s)),
         summary=[Paragraph(text) for text in run.verdict[:1]],
         charts=run.charts,
         tracks=tracks_of(run, split),
@@ -48,7 +48,7 @@ def _run(run: Run, split: Split) -> Iterator[Block]:
         [
             ("target", run.target),
             ("machine", run.machine),
-            ("time", moment(run.time_s)),
+            ("time", utc(run.time_s)),
         ]
     )
     if run.verdict:
