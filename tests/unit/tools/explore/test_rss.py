@@ -9,6 +9,7 @@ from click.testing import CliRunner
 from miniet.cli.group import main
 from miniet.common.units import MIB
 from miniet.memory.predict import predict_capture
+from miniet.memory.predict.calibration import HTTP_STREAM_BYTES
 from miniet.tools.explore.lessons import LESSONS
 from miniet.tools.explore.projection import project
 from miniet.tools.lab import Options
@@ -34,8 +35,11 @@ def sizes_of(inspection):
 
 def check_one_answer(explorer, state):
     server = explorer.sandbox.server
-    predicted = predict_capture(server.capture())
+    capture = server.capture()
+    predicted = predict_capture(capture)
     sizes = {box: predicted.components[key].likely for box, key in BOXES.items()}
+    # A heap profile shows a watch's HTTP/2 stream under the connections.
+    sizes["watchers"] += capture.counts.stream_count * HTTP_STREAM_BYTES[True]
     sizes["backend"] = predicted.mapped.likely
     assert sizes_of(server.inspect().to_json()) == sizes
     assert sizes_of(state["inspection"]) == sizes
