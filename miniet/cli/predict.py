@@ -405,7 +405,9 @@ class _Load:
             yield Forecast(
                 name=stage.name,
                 counts=stage.counts,
-                prediction=model.step(stage.counts, idle_s=stage.idle_s),
+                prediction=model.step(
+                    stage.counts, idle_s=stage.idle_s, known=stage.known
+                ),
                 needed_flags=stage.needed_flags,
             )
 

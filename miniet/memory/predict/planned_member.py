@@ -16,6 +16,8 @@ from miniet.memory.predict.calibration import puts_per_batch
 from miniet.memory.predict.profiles import Profile
 from miniet.releases import CATCHUP_ENTRIES, LogPosition
 
+type Bounds = dict[str, tuple[int, int]]
+
 FILL_SHARE = 0.9
 """Fraction of a page that bbolt fills with revisions before it splits the page."""
 REQUEST_BYTES = 20
@@ -63,6 +65,7 @@ class PlannedMember:
         self._truncated_at = 0  # index of the last snapshot, on disk or in memory
         self._snapshot_range = (0, 0)  # lowest and highest possible snapshot index
         self._in_flight = 1
+        self._reload_bounds: Bounds = {}
         self._keys = self._dead_keys = 0
         self._deleted_last = 0  # number of keys that the latest revision deleted
         self._key_bytes = 0.0  # mean key length
@@ -71,7 +74,6 @@ class PlannedMember:
         self._stored = self._stored_live = 0.0
         self._file_bytes = FILE_BYTES_MIN
         self._leases = self._attached = 0
-        self._watcher_key_bytes = 0
         self._start(BOOT_ENTRIES)
 
     def _start(self, entry_count: int) -> None:
@@ -84,6 +86,7 @@ class PlannedMember:
         self._queued = self._leases
         self._connections = self._streams = 0
         self._watchers = self._range_watchers = self._watched_keys = 0
+        self._watcher_key_bytes = 0
         self._held_response = self._response_max = self._range_max = 0
         self._append(entry_count, BOOT_ENTRY_BYTES)
 
@@ -94,15 +97,33 @@ class PlannedMember:
         A member checks whether to truncate once per batch of applied entries. So a
         truncation can be up to `in_flight` entries late.
         """
-        first, last = self._snapshot_range
-        if self._last_index < last:
+        if self._last_index < self._snapshot_range[1]:
             return self._first_index > 1
-        rule = self._rule
-        due = self._last_index >= rule.due_on_disk(first)
-        made = self._last_index >= rule.due_on_disk(last) + self._in_flight - 1
-        kept = rule.first_kept(self._last_index)
+        kept = self._rule.first_kept(self._last_index)
         drops = kept - 1 > self._first_index + self._in_flight
-        return due and drops and not made
+        return drops and self._is_snapshot_open()
+
+    def log_bounds(self) -> Bounds:
+        """Return the raft log's least and most counts; empty unless timing decides."""
+        if self.is_cut_open and not self._reload_bounds:
+            return self._bounds(self._rule.catchup_entries, self._rule.longest)
+        return self._reload_bounds
+
+    def _is_snapshot_open(self) -> bool:
+        """Return whether timing decides if the newest snapshot on disk was taken."""
+        first, last = self._snapshot_range
+        due, latest = self._rule.due_on_disk(first), self._rule.due_on_disk(last)
+        is_due = due <= self._last_index < latest + self._in_flight - 1
+        return is_due or self._last_index < last
+
+    def _bounds(self, fewest: int, most: int) -> Bounds:
+        sizes = [size for _, size in self._log]
+        most = min(most + self._in_flight, self._last_index)
+        fewest = max(min(fewest, most) - self._in_flight, 0)
+        return {
+            "raft_entry_count": (fewest, most),
+            "raft_payload_bytes": (fewest * min(sizes), most * max(sizes)),
+        }
 
     def put(
         self,
@@ -200,6 +221,8 @@ class PlannedMember:
         Entries after that snapshot that were truncated from memory are loaded again,
         and stay until the next truncation.
         """
+        if self._is_snapshot_open():
+            self._reload_bounds = self._bounds(0, self._rule.snapshot_count)
         self._log.extendleft(reversed(self._on_disk))
         self._first_index -= sum(count for count, _ in self._on_disk)
         self._on_disk.clear()

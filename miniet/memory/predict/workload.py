@@ -8,8 +8,11 @@ from typing import Any, Self
 
 from miniet.common.decoding import decode
 from miniet.common.units import parse_count, parse_size
+from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
+from miniet.memory.predict.live_heap import bounded_bytes
 from miniet.memory.predict.planned_member import PlannedMember, request_bytes
+from miniet.memory.predict.prediction import Band
 from miniet.memory.predict.profiles import Profile
 from miniet.releases import (
     CATCHUP_ENTRIES,
@@ -46,6 +49,8 @@ class PlannedStage:
     needed_flags: Mapping[str, int] = field(default_factory=dict)
     """Flags that the load needs, with their lowest values. Without these flags, etcd
     would reject some of the requests."""
+    known: Mapping[str, Band] = field(default_factory=dict)
+    """The raft log as a range, if timing decides whether it was just truncated."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -174,10 +179,14 @@ class Workload:
                     counts=counts,
                     is_restarted=name == "restarted",
                     needed_flags=self._needed_flags(counts),
+                    known=_ranges(member, profile),
                 )
         if self.rest:
             for name, seconds in RESTS:
-                yield PlannedStage(name=name, counts=member.counts(), idle_s=seconds)
+                counts, known = member.counts(), _ranges(member, profile)
+                yield PlannedStage(
+                    name=name, counts=counts, idle_s=seconds, known=known
+                )
 
     def _needed_flags(self, counts: Counts) -> dict[str, int]:
         flags = {}
@@ -239,6 +248,13 @@ class Workload:
             range_watchers=self.range_watchers,
             key_bytes=self.key_size,
         )
+
+
+def _ranges(member: PlannedMember, profile: Profile) -> dict[str, Band]:
+    if not (bounds := member.log_bounds()):
+        return {}
+    log = GoComponent.RAFT
+    return {log: bounded_bytes(log, member.counts(), bounds, profile)}
 
 
 _NAMES = {int: "a whole number", bool: "true or false"}

@@ -128,3 +128,16 @@ def test_workload_reports_the_etcd_flags_needed_to_load_its_data(
     stages = {stage.name: stage for stage in load.stages(profile_of("3.4"))}
     assert stages["empty"].needed_flags == {}
     assert stages["loaded"].needed_flags == flags
+
+
+@pytest.mark.parametrize("release", ["3.5", "3.6"])
+def test_raft_log_is_a_range_if_timing_decides_on_the_last_snapshot(release):
+    def restarted(extra_puts):
+        profile = profile_of(release)
+        puts = profile.release.snapshot_count + extra_puts
+        load = Workload(puts=puts, value_size=8000, in_flight=16, restart=True)
+        return [*load.stages(profile)][-1].known, puts * 8000
+
+    known, written_bytes = restarted(0)
+    assert known["raft"].low < 1000 < written_bytes < known["raft"].high
+    assert restarted(-50)[0] == restarted(50)[0] == {}
