@@ -40,7 +40,6 @@ from miniet.probe.go_heap import read_heap
 from miniet.report import text
 
 _OF_LOG = ("log_entry_count", "log_bytes")
-_REFUSED = ("PERMISSION_DENIED", "UNIMPLEMENTED")
 _LARGE_FILES = "/var/tmp"
 _FOR_THE_LOG = "For the raft log, run this command on the server's data directory."
 
@@ -161,7 +160,9 @@ def _read_server(
             answer = _fetch(client, tally)
             return _Answer(capture, answer.unseen, [*answer.notes, _FOR_THE_LOG])
         except ClientError as error:
-            if is_exact or error.code not in _REFUSED:
+            # Before 3.6, etcd denies a snapshot with the code UNKNOWN.
+            is_denied = str(error).endswith("permission denied")
+            if is_exact or not (is_denied or error.code == "UNIMPLEMENTED"):
                 raise
             keys = scan_keys(server, capture, tally, has_history=False)
             if keys is None or not keys.is_complete:
@@ -183,11 +184,12 @@ def _fetch(client: EtcdClient, tally: PrefixTally) -> _Answer:
         TemporaryDirectory(parent=_LARGE_FILES if is_on_disk else None) as directory,
         open_private(f"{directory}/snapshot.db", "wb") as file,
     ):
-        total = client.status().dbSize
+        total, parts = client.status().dbSize, client.snapshot()
+        file.write(next(parts).blob)  # fails if the server refuses
         note = f"Downloading a snapshot of {size(total)} to {file.name}."
         print_notes([f"{note} Set TMPDIR to use another disk."])
         with progress("Downloading") as advance:
-            for part in client.snapshot():
+            for part in parts:
                 file.write(part.blob)
                 advance(total - part.remaining_bytes, total)
         file.flush()

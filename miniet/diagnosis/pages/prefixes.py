@@ -19,10 +19,10 @@ from miniet.report.sheet import Column, Scale, Sheet
 
 type _Line = tuple[str, PrefixCounts]
 
-_RECREATED = "re-created keys"
+_RECREATED = "any re-created keys"
 _RECREATED_NOTE = (
     f"{_RECREATED}: a key that is deleted and put again can keep its compacted "
-    "generations in the keyIndex, but not in the backend."
+    "generations in the keyIndex. The backend does not show which keys did."
 )
 _ROWS_MAX = 20
 _KEYS_MAX = 5
@@ -199,7 +199,7 @@ def _sheet(table: PrefixTable, capture: Capture) -> Sheet:
         rows=[
             (
                 prefix,
-                number(counts.key_count),
+                number(counts.key_count) if prefix != _RECREATED else "-",
                 number(counts.leased_key_count),
                 scale.cell(_live_bytes(counts)),
                 scale.cell(counts.old_revision_bytes),
@@ -216,7 +216,7 @@ def _sheet(table: PrefixTable, capture: Capture) -> Sheet:
         "history": "old revisions not yet compacted",
         "raft log": "the writes that are in the raft log after a restart",
         "keyIndex": f"its size in etcd {capture.profile}, from the size after a "
-        "restart to the most that it can have now",
+        "restart to the most that it can have without one",
     }
     shown = (column.name for column in sheet.without_empty_columns().columns)
     notes = (f"{name}: {meanings[name]}." for name in shown if name in meanings)
@@ -286,9 +286,10 @@ def _index_range(counts: PrefixCounts, profile: Profile) -> Band:
 def _range_text(scale: Scale, band: Band) -> str:
     """Return a range without its unit; from 10 units on, in whole numbers."""
     low, high = band.low / scale.bytes, band.high / scale.bytes
-    ends = scale.cell(band.low), scale.cell(band.high)
-    if high >= _WHOLE_FROM:
-        ends = number(floor(low)), number(ceil(high))
+    ends = (
+        number(floor(low)) if low >= _WHOLE_FROM else scale.cell(band.low),
+        number(ceil(high)) if high >= _WHOLE_FROM else scale.cell(band.high),
+    )
     return "-".join(dict.fromkeys(ends))
 
 
@@ -301,7 +302,7 @@ def _doubts(table: PrefixTable) -> Iterator[str]:
     said = [f"{', '.join(words)} (from {basis})" for basis, words in by_basis.items()]
     doubts = [f"Estimated: {', '.join(said)}."] if said else []
     if unseen := dict.fromkeys(_WORDS[name] for name in table.unseen):
-        doubts.append(f"The table omits {' and '.join(unseen)}.")
+        doubts.append(f"The table omits {', '.join(unseen)}.")
     if doubts:
         yield " ".join(doubts)
 
@@ -311,8 +312,8 @@ _WORDS = {
     "key_bytes": "keys",
     "value_bytes": "value sizes",
     "leased_key_count": "leased keys",
-    "deleted_key_count": "the history of deleted keys",
-    "deleted_key_bytes": "the history of deleted keys",
+    "deleted_key_count": "deleted keys",
+    "deleted_key_bytes": "deleted keys",
     "old_revision_count": "history",
     "old_revision_bytes": "history",
     "log_entry_count": "the raft log",

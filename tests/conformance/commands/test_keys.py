@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from miniet import Server
+from miniet import Cluster, Server
 from miniet.cli.group import main
 from miniet.client import EtcdClient
 from miniet.pb import rpc_pb2
@@ -173,9 +173,12 @@ def test_prefix_whose_large_values_are_deleted_but_not_compacted_is_found() -> N
 
 
 @contextmanager
-def _reader_login(key_count: int, value_bytes: int) -> Iterator[list[str]]:
+def _reader_login(
+    key_count: int, value_bytes: int, kind: str = "miniet"
+) -> Iterator[list[str]]:
     """Run a server with auth; yield the arguments of a user who may read all keys."""
-    with Server() as server:
+    with Server() if kind == "miniet" else Cluster(1, command=etcd_binary()) as running:
+        server = running if kind == "miniet" else running.leader
         client = server.client()
         client.put_all((b"/a/%d" % n, bytes(value_bytes)) for n in range(key_count))
         everything = {"permType": "READ", "key": b"\0", "range_end": b"\0"}
@@ -194,8 +197,9 @@ def _reader_login(key_count: int, value_bytes: int) -> Iterator[list[str]]:
         yield [server.endpoint, "--user=reader:secret"]
 
 
-def test_user_without_the_root_role_gets_the_live_keys_of_a_small_store() -> None:
-    with _reader_login(300, 10) as login:
+@pytest.mark.parametrize("kind", _KINDS)
+def test_user_without_the_root_role_gets_the_live_keys_of_a_small_store(kind):
+    with _reader_login(300, 10, kind) as login:
         answer = _keys(*login)
         exact = CliRunner().invoke(main, ["keys", *login, "--exact"])
     assert answer["total"]["value_bytes"] == 3000
