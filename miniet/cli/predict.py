@@ -10,6 +10,7 @@ import click
 
 from miniet.cli.bounds import hide_bounds
 from miniet.cli.errors import give_up
+from miniet.cli.pages.costs import when
 from miniet.cli.pages.forecast import Forecast, forecast_page
 from miniet.cli.pages.memory import file_notes
 from miniet.cli.reading import read_files, read_member, require_counts
@@ -47,6 +48,7 @@ from miniet.memory.predict import (
     profile_of,
     under_release,
 )
+from miniet.memory.predict.captured import ranges_of
 from miniet.memory.predict.raft_log import CATCH_UP, SNAPSHOT_COUNT, WriteRate
 from miniet.memory.predict.workload import SIZES
 from miniet.memory.predict.workload_limit import workload_limit
@@ -409,6 +411,7 @@ class _Load:
                     stage.counts, idle_s=stage.idle_s, known=stage.known
                 ),
                 needed_flags=stage.needed_flags,
+                ranged=tuple(stage.known),
             )
 
     def limits(self, listing_clients: int, write_rate: int | None) -> _Limits:
@@ -467,7 +470,8 @@ class _Captured:
 
     def forecasts(self) -> Iterator[Forecast]:
         yield Forecast(
-            name="now",
+            name=when(self.capture),
+            ranged=tuple(ranges_of(self.capture)),
             counts=self.capture.counts,
             prediction=predict_capture(self.capture, peer_count=self.peer_count),
         )

@@ -48,7 +48,7 @@ def component_sheet(capture: Capture, prediction: Prediction | None) -> Sheet:
     )
     scale = Scale.of(_sizes(rows))
     sheet = Sheet(
-        title=f"Heap usage by component {_when(capture)}, {scale.unit}",
+        title=f"Heap usage by component {when(capture)}, {scale.unit}",
         columns=(
             Column(name="component", is_text=True),
             Column(name="traced", group="miniet"),
@@ -86,10 +86,10 @@ def process_of_go_sheet(capture: Capture, prediction: Prediction) -> Sheet:
         ),
     ]
     scale = Scale.of(_sizes(rows))
-    when = _when(capture)
     errors = [error_text(measured, band) for _, _, measured, band in rows]
     return Sheet(
-        title=f"Process memory of etcd {prediction.profile} {when}, {scale.unit}",
+        title=f"Process memory of etcd {prediction.profile} {when(capture)}, "
+        f"{scale.unit}",
         columns=(
             Column(name="", is_text=True),
             Column(name="traced"),
@@ -105,7 +105,8 @@ def process_of_go_sheet(capture: Capture, prediction: Prediction) -> Sheet:
     )
 
 
-def _when(capture: Capture) -> str:
+def when(capture: Capture) -> str:
+    """Return when the figures for a capture hold: files describe the next startup."""
     return "now" if capture.source is Source.SERVER else "after a restart"
 
 

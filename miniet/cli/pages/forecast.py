@@ -27,11 +27,18 @@ class Forecast:
     prediction: Prediction
     needed_flags: Mapping[str, int] = field(default_factory=dict)
     """Flags that the workload needs: etcd would reject some requests without them."""
+    ranged: Sequence[str] = ()
+    """The components of which only a range is known."""
 
     @property
     def label(self) -> str:
         """The stage's name in tables. `name` is its name in JSON."""
         return "ranges served" if self.name == "ranges answered" else self.name
+
+    def ends(self, component: str) -> tuple[int, ...]:
+        """Return a component's likely bytes, or both ends if only a range is known."""
+        band = self.prediction.components[component]
+        return (band.low, band.high) if component in self.ranged else (band.likely,)
 
 
 def forecast_page(
@@ -155,7 +162,7 @@ def _components(forecasts: Sequence[Forecast]) -> Sheet:
     for key in GoComponent:
         if key in _SERVER:
             continue
-        most = max(forecast.prediction.components[key].likely for forecast in forecasts)
+        most = max(forecast.ends(key)[-1] for forecast in forecasts)
         (shown if most >= SMALL_SHARE * largest else summed).append(key)
     groups: list[tuple[str, tuple[GoComponent, ...]]]
     groups = [(key.label, (key,)) for key in shown]
@@ -163,10 +170,11 @@ def _components(forecasts: Sequence[Forecast]) -> Sheet:
     scale = Scale.of([largest])
     rows = []
     for forecast in forecasts:
-        parts = forecast.prediction.components
-        cells = [sum(parts[key].likely for key in keys) for _, keys in groups]
-        cells.append(forecast.prediction.live_heap.likely)
-        rows.append([forecast.label, *map(scale.estimate, cells)])
+        row = [forecast.label]
+        for _, keys in groups:
+            ends = (sum(forecast.ends(key)[end] for key in keys) for end in (0, -1))
+            row.append("-".join(dict.fromkeys(map(scale.estimate, ends))))
+        rows.append([*row, scale.estimate(forecast.prediction.live_heap.likely)])
     return Sheet(
         title=f"Predicted live heap by component, {scale.unit}",
         columns=[

@@ -13,6 +13,7 @@ from collections.abc import Sequence
 
 from miniet.common.units import MIB
 from miniet.memory.bookkeeping.untraced import untraced
+from miniet.memory.etcd_sizes import FREED_AT_STARTUP_BYTES
 from miniet.memory.go_sizes import Go, size_class
 from miniet.raft import Entry, MemoryStorage
 from miniet.releases import LogPosition, Truncation
@@ -22,8 +23,6 @@ _TOTALS_MIN = 512
 _RELOADED_BYTES_PER_WRITE = 4 * MIB
 """etcd frees the reloaded entries after about one write for each this many of their
 bytes. Measured on 3.6.14 with 9 to 180 MiB; the exact number depends on timing."""
-_FREED_AT_STARTUP_BYTES = 8 * MIB
-"""Up to this size, the startup's own entries free them. Measured on 3.6 and 3.7."""
 
 
 class LogSizes:
@@ -72,7 +71,7 @@ class LogSizes:
         self._first_index = self._reloaded_index = disk_index + 1
         loaded_bytes = max(self._applied_bytes(disk_index + 1), log.payload_bytes)
         write_count = 1 + loaded_bytes // _RELOADED_BYTES_PER_WRITE  # with the leader's
-        is_freed = loaded_bytes <= _FREED_AT_STARTUP_BYTES
+        is_freed = loaded_bytes <= FREED_AT_STARTUP_BYTES
         self._reloaded_until = -1 if is_freed else last_index + write_count
         # The replay counts as one batch, so no snapshot is due before its end.
         replaying = LogPosition(last_index - 1, disk_index, disk_index)

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from miniet.common.units import MIB
+from miniet.common.units import MIB, counted
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
 from miniet.memory.inspection import model
@@ -86,6 +86,12 @@ def assemble(capture: Capture, selection: Selection, found: Findings) -> Inspect
             f"The compaction kept the tombstone at revision {counts.compact_revision}, "
             "because a watch from that revision must still see the delete. The next "
             "compaction removes it.",
+        )
+    if counts.raft_reloaded_count:
+        older = counted(counts.raft_reloaded_count, "older entry", "older entries")
+        notes += (
+            f"etcd's raft log would also hold {older}, for example from reading its "
+            "WAL at a restart.",
         )
     if not is_all and backend.free_bytes >= _NOTED_FREE_BYTES:
         notes += (

@@ -262,13 +262,14 @@ class _FileScan:
             return None
         on_disk = capture.counts.raft_snapshot_index
         position = LogPosition(self._applied_index, on_disk, on_disk)
+        rule = release_of(capture.profile).truncation()
         last_index = capture.counts.raft_last_index
         stage = partial(stage_of, last_index, self._commit_index, self._applied_index)
         return LogFindings(
             entries=scan.entries(stage, lambda _: None),
             commit_index=self._commit_index,
             position=self._running.position if self._running else position,
-            truncation=release_of(capture.profile).truncation(),
+            truncation=self._running.rule if self._running else rule,
         )
 
 

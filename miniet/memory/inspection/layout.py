@@ -76,10 +76,14 @@ def raft_log_section(log: model.RaftLog | None) -> Section:
     """Lay out the raft log."""
     if log is None:
         return Section(Structure.RAFT_LOG.label, "no WAL to read")
+    detail = (
+        f", {number(log.unstable_count) if log.unstable_count else 'none'} unstable"
+    )
+    if _etcd_range(log.size):
+        detail = " with default flags"
     return Section(
         Structure.RAFT_LOG.label,
-        f"{counted(log.entry_count, 'entry', 'entries')}, "
-        f"{number(log.unstable_count) if log.unstable_count else 'none'} unstable",
+        counted(log.entry_count, "entry", "entries") + detail,
         _sizes(log.size),
         [
             *_etcd_range(log.size),

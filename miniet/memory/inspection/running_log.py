@@ -21,7 +21,7 @@ from miniet.memory.counts import log_bounds
 from miniet.memory.go_sizes import ROUNDING_MAX, allocated_bytes, go_of
 from miniet.memory.inspection.raft_log import PUT_TAG, TXN_TAG
 from miniet.raft import Entry
-from miniet.releases import MAX_REQUEST_BYTES, LogPosition, Release
+from miniet.releases import MAX_REQUEST_BYTES, LogPosition, Release, Truncation
 from miniet.wal import WalSnapshot, read_log, valid_snapshots
 from miniet.wal.errors import SnapshotNotFoundError
 from miniet.wal.segment import list_segments
@@ -39,6 +39,8 @@ class RunningLog:
     payload_bytes: int
     data_bytes: int
     position: LogPosition
+    rule: Truncation
+    """The default rule, with the snapshot count that the WAL shows if that is lower."""
     purged_count: int
     """Number of older entries that the member holds in memory, but whose WAL segments
     are deleted."""
@@ -72,6 +74,9 @@ def read_running_log(
     started, in_wal = _sizes_and_startup(directory, member_id, oldest - 1)
     loaded = max((each.index for each in snapshots if each.index < started), default=0)
     held = max(held, loaded + 1)
+    if len(own := [each.index for each in snapshots if each.index > started]) > 1:
+        count = min(rule.snapshot_count, max(own[-1] - own[-2] - 1, 1))
+        rule = replace(rule, snapshot_count=count)
     first = max(held, oldest)
     sizes: list[int] = []
 
@@ -104,6 +109,7 @@ def read_running_log(
         data_bytes=allocated_bytes(sizes, go),
         bounds=log_bounds(fewest, purged + most, go),
         position=position,
+        rule=rule,
         purged_count=first - held,
     )
 

@@ -158,7 +158,7 @@ def _narrowed(component: str, band: Band, go: GoMemory) -> Band:
     size = go.bytes_by_component.get(component, 0)
     error = round(3 * sqrt((size + _SAMPLED_BYTES) * _SAMPLED_BYTES))
     newer_bytes = max(go.heap_alloc_bytes - sum(go.bytes_by_component.values()), 0)
-    near = band.within(size - error, size + error + newer_bytes)
+    near = replace(band, likely=size).within(size - error, size + error + newer_bytes)
     return near if go.is_collected else replace(near, low=band.low)
 
 

@@ -1,13 +1,16 @@
 """Every route gives one figure for etcd's structures, or a range that contains it."""
 
+import re
 import tracemalloc
 from contextlib import ExitStack
 from functools import partial
 from types import SimpleNamespace
 
 import pytest
+from click.testing import CliRunner
 
 import miniet
+from miniet.cli.group import main
 from miniet.client import SlowClient
 from miniet.common.units import KIB, MIB
 from miniet.diagnosis.evidence import collect
@@ -182,6 +185,13 @@ def test_ranges_from_files_contain_the_key_index_before_and_after_a_restart(
     assert least <= running <= most.running_array_bytes_max
 
 
+def test_prediction_from_files_is_a_range_for_after_a_restart(tmp_path):
+    with miniet.Server(data_dir=tmp_path, unsafe_no_fsync=True) as server:
+        server.client().put_all((b"key", bytes(5000)) for _ in range(300))
+    text = CliRunner().invoke(main, ["predict", "--data", str(tmp_path)]).stdout
+    assert re.search(r"^after a restart +0\.0-1\.[56] ", text, re.MULTILINE)
+
+
 @pytest.mark.etcd
 @needs_etcd
 def test_ranges_contain_the_sizes_of_a_running_etcd_with_low_flags():
@@ -201,6 +211,9 @@ def test_ranges_contain_the_sizes_of_a_running_etcd_with_low_flags():
             for each in ({}, {"remote": True}, {"remote": True, "pprof": False})
         ]
         truths = live_heap(member.url)
+        profiled = collect(member.url, keys=False, interval_s=0).capture
+    likely = predict_capture(profiled).components[ON_HEAP["keyIndex"]].likely
+    assert likely == pytest.approx(truths[ON_HEAP["keyIndex"]], rel=0.2)
     for name, size in in_files.items():
         truth = truths[ON_HEAP[name]]
         assert truth > MIB
