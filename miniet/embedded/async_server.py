@@ -565,6 +565,7 @@ class AsyncServer(MemberServer):
             self._member.engine.reset()
         except BackendBusyError:  # a snapshot or hash is being read
             return False
+        self._member.books.log.clear()
         self._driver.wake()
         await self._add_users(self._users)
         return True

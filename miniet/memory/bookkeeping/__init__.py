@@ -24,9 +24,9 @@ from miniet.releases import Truncation
 class EtcdStatistics:
     """What etcd would have allocated after the same requests; see `Counts`."""
 
-    raft_data_bytes: int
-    raft_reloaded_count: int
-    index_array_bytes: int
+    raft_data_bytes: int = 0
+    raft_reloaded_count: int = 0
+    index_array_bytes: int = 0
 
 
 class Bookkeeping:

@@ -13,7 +13,6 @@ from collections.abc import Sequence
 
 from miniet.common.units import MIB
 from miniet.memory.bookkeeping.untraced import untraced
-from miniet.memory.etcd_sizes import FREED_AT_STARTUP_BYTES
 from miniet.memory.go_sizes import Go, size_class
 from miniet.raft import Entry, MemoryStorage
 from miniet.releases import LogPosition, Truncation
@@ -23,6 +22,9 @@ _TOTALS_MIN = 512
 _RELOADED_BYTES_PER_WRITE = 4 * MIB
 """etcd frees the reloaded entries after about one write for each this many of their
 bytes. Measured on 3.6.14 with 9 to 180 MiB; the exact number depends on timing."""
+_FREED_AT_STARTUP_BYTES = 8 * MIB
+"""Up to this size, etcd frees them during its startup. It usually keeps more, so count
+those. Measured on 3.6.14 and 3.7.1."""
 
 
 class LogSizes:
@@ -71,12 +73,16 @@ class LogSizes:
         self._first_index = self._reloaded_index = disk_index + 1
         loaded_bytes = max(self._applied_bytes(disk_index + 1), log.payload_bytes)
         write_count = 1 + loaded_bytes // _RELOADED_BYTES_PER_WRITE  # with the leader's
-        is_freed = loaded_bytes <= FREED_AT_STARTUP_BYTES
+        is_freed = loaded_bytes <= _FREED_AT_STARTUP_BYTES
         self._reloaded_until = -1 if is_freed else last_index + write_count
         # The replay counts as one batch, so no snapshot is due before its end.
         replaying = LogPosition(last_index - 1, disk_index, disk_index)
         self._due_index = self._rule.next_snapshot(replaying)
         self.add(())
+
+    def clear(self) -> None:
+        """Forget the applied entries, because the server was reset."""
+        self._start_at(self._applied_index)
 
     def held(self) -> tuple[int, int]:
         """Return the data bytes in etcd's log, and how many more entries it has."""

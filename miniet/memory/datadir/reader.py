@@ -37,7 +37,6 @@ from miniet.memory.datadir.revisions import (
 )
 from miniet.memory.datadir.snapshot_checksum import has_checksum, verify_checksum
 from miniet.memory.datadir.visitor import Visitor
-from miniet.memory.etcd_sizes import FREED_AT_STARTUP_BYTES
 from miniet.memory.files import Damage, Files
 from miniet.memory.health import Health
 from miniet.memory.prefixes import PrefixTally
@@ -328,9 +327,8 @@ def _bounds(reading: _Reading) -> dict[str, tuple[int, int]]:
     """Return `Capture.bounds` for a member that has just started from these files."""
     bounds, log = {"index_array_bytes": _array_bounds(reading.keys)}, reading.log
     every = release_of(reading.release or ARTICLE_RELEASE).memory_snapshot_count
-    is_small = log and log.payload_bytes <= 2 * FREED_AT_STARTUP_BYTES
-    if log and is_small and 0 < every < log.entry_count:
-        # Startup loads all entries, but this release may then free all except the
+    if log and 0 < every < log.entry_count:
+        # Startup loads all entries, but this release then truncates the log to its
         # catch-up entries, whose number the files do not record.
         bounds["raft_entry_count"] = 0, log.entry_count
         bounds["raft_data_bytes"] = 1, log.data_bytes
