@@ -258,8 +258,7 @@ def _raft_log(facts: Facts) -> Entry:
     if facts.is_log_read and facts.is_miniet:
         size = _python_model(facts)[GoComponent.RAFT]
         return Entry(Part.RAFT_LOG, size, Method.COUNTED, "entry sizes")
-    # Files show the log after a restart, which is not a measurement of any process.
-    method, basis = Method.MEASURED if facts.is_running else Method.COUNTED, "WAL"
+    method, basis = Method.COUNTED, "WAL"
     if not facts.is_log_read:
         method, basis = Method.ESTIMATED, "mean entry size"
         if facts.evidence.metrics:
