@@ -143,10 +143,11 @@ class KeyTally(PrefixTally):
         # Only a scan of the backend file counts old revisions exactly; a scan through
         # the API estimates them.
         is_file = has_history and not estimated
-        is_counted = is_file and self._history.rows
-        hot = (
-            self._history if is_counted or not self._rewritten.rows else self._rewritten
-        )
+        # A key's version also counts compacted writes, but starts over at a delete.
+        hot = Totals()
+        for totals in self._history, self._rewritten:
+            for key, row in totals.rows.items():
+                hot.rows[key] = max(row, hot.rows.get(key, row))
         return KeyFacts(
             live_bytes=table.total.key_bytes + table.total.value_bytes,
             history_bytes=table.total.old_revision_bytes if has_history else None,

@@ -243,3 +243,13 @@ def test_invalid_target_gives_a_one_line_error(target: str, message: str) -> Non
     assert result.exit_code == 2
     assert message in result.stderr
     assert len(result.stderr.splitlines()) == 1
+
+
+def test_most_rewritten_keys_include_those_whose_history_was_compacted() -> None:
+    with Server() as server:
+        client = server.client()
+        client.put_all([(b"/hot", bytes(20_000))] * 50)
+        client.compact(client.put("/config", "a"), physical=True)
+        client.put("/config", "b")
+        hottest = _keys(server.endpoint)["hottest_keys"]
+    assert [each["key"] for each in hottest] == ["/hot", "/config"]
