@@ -12,6 +12,7 @@ The bounds are sums over single records, so that a reader keeps no state for eac
 
 from miniet.memory.etcd_sizes import GENERATION_BYTES, REVISION_BYTES
 from miniet.memory.go_sizes import GROWTH_MAX, Go, slices_of
+from miniet.releases import MAX_TXN_OPS
 
 _REVISION_MAX = round(GROWTH_MAX * REVISION_BYTES)
 _REVISION = REVISION_BYTES, _REVISION_MAX, _REVISION_MAX
@@ -50,11 +51,15 @@ class ArrayBounds:
         added_bytes = self._revisions.added_bytes.get(version, 0)
         return added_bytes, added_bytes, added_bytes
 
-    def recreated_bytes_max(self, txn_puts_max: int) -> int:
+    def recreated_bytes_max(self, txn_puts_max: int, *, is_kubernetes: bool) -> int:
         """Return the most that compacted generations can take, after all records.
 
+        The versions of the stored keys account for some compacted revisions. Each other
+        one may have been a txn of any width, but kube-apiserver puts one key at a time.
+
         Args:
-            txn_puts_max: the most puts that one revision has.
+            txn_puts_max: the most puts that one stored revision has.
         """
-        put_count = (self._compacted - 1) * txn_puts_max - self._explained_count
-        return max(put_count, 0) * (_REVISION_MAX + _TOMBSTONE_MAX)
+        unknown_count = self._compacted - 1 - self._explained_count // txn_puts_max
+        width = txn_puts_max if is_kubernetes else max(txn_puts_max, MAX_TXN_OPS)
+        return max(unknown_count, 0) * width * (_REVISION_MAX + _TOMBSTONE_MAX)

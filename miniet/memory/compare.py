@@ -124,12 +124,18 @@ def compare(a: Capture, b: Capture) -> Growth:
         )
     return Growth(
         seconds=b.time_s - a.time_s,
-        counts=_changes(a.counts, b.counts),
+        counts=tuple(filter(_is_known, _changes(a.counts, b.counts))),
         process=_changes(a.process, b.process) if a.process and b.process else (),
         components=tuple(components),
         other_growth_bytes=other_growth_bytes,
         notes=tuple(notes),
     )
+
+
+def _is_known(change: Change) -> bool:
+    """Return False for a size in etcd's heap that one capture lacks, and gives as 0."""
+    is_modelled = change.name in Counts.names_in("etcd")
+    return not is_modelled or bool(change.before and change.after)
 
 
 def _changes(a: object, b: object) -> tuple[Change, ...]:

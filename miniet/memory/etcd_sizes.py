@@ -18,7 +18,3 @@ PAGE_BYTES = 4096
 """One page of the backend's file."""
 FILE_BYTES_MIN = 5 * PAGE_BYTES
 """A new member's backend file."""
-FREED_AT_STARTUP_BYTES = 8 << 20
-"""A restart loads raft entries from the WAL, and then truncates the log. That frees
-them at once only up to this total size. Measured on 3.6 and 3.7, which sometimes free a
-little more."""

@@ -328,8 +328,9 @@ def _bounds(reading: _Reading) -> dict[str, tuple[int, int]]:
     bounds, log = {"index_array_bytes": _array_bounds(reading.keys)}, reading.log
     every = release_of(reading.release or ARTICLE_RELEASE).memory_snapshot_count
     if log and 0 < every < log.entry_count:
-        # Startup loads all entries, but this release then truncates the log to its
-        # catch-up entries, whose number the files do not record.
+        # Startup loads all entries, and this release then truncates the log. Timing
+        # decides whether that frees them at once. The files do not record how many
+        # catch-up entries stay.
         bounds["raft_entry_count"] = 0, log.entry_count
         bounds["raft_data_bytes"] = 1, log.data_bytes
     return bounds

@@ -33,6 +33,8 @@ _AFTER_KEY: Final = re.compile(
 """Matches the fields of `mvccpb.KeyValue` after the key: `create_revision`,
 `mod_revision`, `version`, and the size of the value."""
 _LEASE_TAG: Final = 0x30
+_KUBERNETES_KEY = b"compact_rev_key"
+"""kube-apiserver writes this key whenever it compacts."""
 
 
 @dataclass(slots=True)
@@ -81,6 +83,7 @@ class RevisionCounter:
         self._arrays = ArrayBounds(go_of(release.go), compacted)
         self._deleted_keys = KeySet()
         self._last_put_sub = b""
+        self._is_kubernetes = False
         self._leases = leases
         self._tally = tally
         self._keys = KeySet()
@@ -181,7 +184,9 @@ class RevisionCounter:
     def finish(self) -> KeyCounts:
         """Add what no single record shows, and return the counts."""
         txn_puts_max = int.from_bytes(self._last_put_sub, "big") + 1
-        recreated_bytes = self._arrays.recreated_bytes_max(txn_puts_max)
+        recreated_bytes = self._arrays.recreated_bytes_max(
+            txn_puts_max, is_kubernetes=self._is_kubernetes
+        )
         self.counts.running_array_bytes_max += recreated_bytes
         if self._tally is not None:
             self._tally.recreated_bytes_max = recreated_bytes
@@ -189,6 +194,7 @@ class RevisionCounter:
 
     def _add_index_key(self, name: bytes) -> None:
         counts = self.counts
+        self._is_kubernetes |= name == _KUBERNETES_KEY
         counts.index_key_count += 1
         counts.index_key_bytes += len(name)
         counts.index_generation_count += 1

@@ -317,6 +317,6 @@ def _notes(
         note += (
             " Startup loads the raft entries since the last raft snapshot "
             f"({size(capture.counts.raft_payload_bytes)}). Their truncation assumes "
-            "the default flags."
+            "the default flags. Since etcd 3.6, it can free most of them at once."
         )
     yield note

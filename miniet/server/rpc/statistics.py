@@ -97,7 +97,7 @@ class ServerStatistics:
     """The WAL; all zero for a memory-only server."""
     requests: RequestStatistics
     """Open calls; all zero for a member that serves no clients."""
-    etcd: EtcdStatistics
+    etcd: EtcdStatistics = field(default_factory=EtcdStatistics)
     """Sizes that etcd would have allocated after the same requests."""
     network: NetworkStatistics = field(default_factory=NetworkStatistics)
     """The connections to other members, and the messages queued for them."""

@@ -132,6 +132,29 @@ def test_node_and_server_truncate_etcds_log_at_the_same_writes(
             assert in_node == pytest.approx(in_server, abs=KIB), number
 
 
+def test_reset_forgets_the_raft_log_and_the_key_index():
+    with miniet.Server() as server:
+        for _ in range(20):
+            server.load({"key": bytes(100 * KIB)})
+        server.compact(server.statistics().store.current_revision)
+        server.reset()
+        server.load({"key": bytes(100 * KIB)})
+        sizes = in_etcd(server)
+    assert 100 * KIB < sizes["raft log"] < 110 * KIB
+    assert sizes["keyIndex"] < KIB
+
+
+def test_range_from_files_allows_for_wide_txns_that_were_compacted(tmp_path):
+    with miniet.Server(data_dir=tmp_path, unsafe_no_fsync=True) as server:
+        client, keys = server.client(), [f"/job/{n}" for n in range(100)]
+        for value in ["x", None] * 50:
+            client.txn(success=dict.fromkeys(keys, value))
+        client.compact(max(map(client.put, keys)), physical=True)
+        running = server.capture().counts.index_array_bytes
+    files = collect(tmp_path, keys=False).capture.files
+    assert 400 * KIB < running <= files.running_array_bytes_max
+
+
 def test_unstable_entry_is_counted_once():
     with miniet.Server() as server:
         with server.hold("wal") as held:
