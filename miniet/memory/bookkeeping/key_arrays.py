@@ -43,8 +43,8 @@ class KeyArrays:
     """Keeps the total size of etcd's arrays of generations and revisions.
 
     The store reports each change to it; see `miniet.mvcc.ports.IndexObserver`. Only
-    keys that a compaction has cut have a row. Each compaction moves the rows to a new
-    table, which has room for all keys.
+    keys that a compaction has cut have a row. Each compaction moves the rows from
+    `_older` to `_rows`, which it starts empty, with room for all keys.
 
     size_bytes: the total for the whole index.
     """
@@ -52,11 +52,13 @@ class KeyArrays:
     def __init__(self, go: Go) -> None:
         self._revisions = slices_of(REVISION_BYTES, go)
         self._generations = slices_of(GENERATION_BYTES, go, has_pointers=True)
-        self.on_clear()
+        self._rows, self._older = Rows(), Rows()
+        self.size_bytes = 0
 
     def on_clear(self) -> None:
         self.size_bytes = 0
-        self._tables: tuple[Rows, ...] = ()  # two during a compaction, the newer first
+        self._rows.clear()
+        self._older.clear()
 
     def load_steps(self, index: TreeIndex) -> Steps[None]:
         if index.revision_count == index.live_count:  # each key has one revision
@@ -90,25 +92,22 @@ class KeyArrays:
         entries = [*islice(index.walk(start, b"\x00"), limit + 1)]
         before = [each.has_history and _lengths(each) for each in entries[:limit]]
         if not start:
-            self._tables = Rows(len(index)), *self._tables[:1]
+            self._rows, self._older = self._older, self._rows
+            self._rows.clear(len(index))
         yield
-        new, *older = self._tables
         for entry, lengths in zip(entries, before, strict=False):
-            row = (older and older[0].pop(entry)) or _NEVER_CUT
+            row = self._older.pop(entry) or _NEVER_CUT
             if lengths and entry.is_empty:
                 self.size_bytes -= self._key_bytes(row, lengths)
             elif (
                 row := self._cut(entry, row, lengths) if lengths else row
             ) != _NEVER_CUT:
-                new.put(entry, row)
+                self._rows.put(entry, row)
         if len(entries) <= limit:
-            self._tables = (new,)
+            self._older.clear()
 
     def _row(self, entry: KeyIndex) -> memoryview | None:
-        for table in self._tables:
-            if row := table.get(entry):
-                return row
-        return None
+        return self._rows.get(entry) or self._older.get(entry)
 
     def _append(
         self, slices: Slices, length: int, row: memoryview | None, at: int
