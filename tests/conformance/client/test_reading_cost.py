@@ -104,15 +104,18 @@ def test_hot_key_is_reported_despite_a_large_history(tmp_path):
 
 
 @pytest.mark.parametrize("release", ["3.4", "3.6"])
-def test_keys_command_maps_no_values_and_adds_little_to_etcds_rss(release, tmp_path):
+def test_keys_command_maps_no_values_and_adds_only_garbage_to_etcds_rss(release, tmp_path):
     def resident_kib(name):
         status = Path(f"/proc/{etcd.pid}/status").read_text()
         return int(re.search(rf"{name}:\s+(\d+)", status)[1])
 
     with filled(tmp_path, release, "first") as etcd:
-        before = resident_kib("VmRSS")
+        before, mapped = resident_kib("VmRSS"), resident_kib("RssFile")
+        room_bytes = metric(etcd, "go_memstats_next_gc_bytes")
+        room_bytes -= metric(etcd, "go_memstats_heap_alloc_bytes")
         Path(f"/proc/{etcd.pid}/clear_refs").write_text("5")  # resets the peak
         result = CliRunner().invoke(main, ["keys", etcd.client_url])
         added_kib = resident_kib("VmHWM") - before
+        assert resident_kib("RssFile") - mapped < 8 * 1024  # of about 95 MiB
     assert "/app/ holds 100 %" in result.stdout
-    assert added_kib * 1024 <= 48 * MIB  # the backend has about 95 MiB
+    assert added_kib * 1024 <= max(room_bytes, 0) + 16 * MIB

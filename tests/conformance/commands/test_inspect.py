@@ -164,7 +164,7 @@ def test_raft_log_size_from_the_files_of_a_running_etcd_matches_its_heap_profile
         for key, size in [("big", 1 << 20)] * 20 + [("small", 1)] * 30:
             client.put(key, bytes(size))
         check(copies=20)
-    assert "would hold after startup" in inspect(real.data_dir).notes[-1]
+    assert "would hold after a restart" in inspect(real.data_dir).notes[-1]
     with real:
         check(copies=0)
 
@@ -187,7 +187,7 @@ def test_inspect_shows_that_etcd_3_6_holds_fewer_entries_than_a_restart_would_lo
         assert found.raft_log.size.etcd_bytes == pytest.approx(
             live_heap(real.client_url)["raft"], rel=0.2
         )
-        assert "a restart would load 7,007 entries" in found.notes[-1]
+        assert "A restart would load 7,007 entries" in found.notes[-1]
 
 
 def test_inspect_notes_that_a_member_is_running_on_the_data_directory(tmp_path):

@@ -150,7 +150,7 @@ def test_ctrl_c_at_any_line_of_a_commit_keeps_every_write_or_ends_the_node(name)
     ("call", "module"),
     [
         (lambda node: node.compact(5), "miniet.mvcc.tree_index"),
-        (lambda node: node.compact(5), "miniet.node.key_arrays"),
+        (lambda node: node.compact(5), "miniet.memory.bookkeeping.key_arrays"),
         (miniet.ToyNode.restart, "miniet.mvcc.tree_index"),
     ],
 )
