@@ -110,11 +110,10 @@ def size_class(size: float, go: Go) -> int:
 
     `size` may also be the mean size of many objects.
     """
-    if size <= 0:
-        return 0
-    if size > go.size_classes[-1]:
-        return ceil(size / PAGE_BYTES) * PAGE_BYTES
-    return go.size_classes[bisect_left(go.size_classes, ceil(size))]
+    classes = go.size_classes
+    if 0 < size <= classes[-1]:
+        return classes[bisect_left(classes, size)]
+    return max(ceil(size / PAGE_BYTES), 0) * PAGE_BYTES
 
 
 def allocated_bytes(sizes: Iterable[int], go: Go) -> int:

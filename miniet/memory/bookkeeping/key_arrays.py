@@ -70,7 +70,7 @@ class KeyArrays:
             yield len(entries)
 
     def on_put(self, entry: KeyIndex) -> None:
-        length = packed.count(entry.revisions)
+        length = len(entry.revisions) // packed.REVISION_BYTES
         if length != entry.version and not entry.closed:
             self._append(self._revisions, length, self._row(entry), _REVISIONS)
         elif added_bytes := self._revisions.added_bytes.get(length):

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 
 from miniet.common.units import MIB
 from miniet.memory.bookkeeping.untraced import untraced
-from miniet.memory.go_sizes import Go, size_class
+from miniet.memory.go_sizes import Go, allocated_bytes, size_class
 from miniet.raft import Entry, MemoryStorage
 from miniet.releases import LogPosition, Truncation
 
@@ -50,12 +50,12 @@ class LogSizes:
         Args:
             is_held: whether a snapshot send prevents truncations.
         """
-        for entry in entries:
-            index = entry.index + self._missing_count
-            if index > self._applied_index + 1:  # after a leader's snapshot
-                self._start_at(index - 1)
-            if index > self._applied_index:  # otherwise a restart replays it
-                self._append(self._allocated(entry))
+        if entries:
+            first = entries[0].index + self._missing_count
+            if first > self._applied_index + 1:  # after a leader's snapshot
+                self._start_at(first - 1)
+            # After a restart without a WAL, some entries are applied a second time.
+            self._append(entries[self._applied_index + 1 - first :])
         if self._applied_index >= self._due_index:
             self._take_snapshot(is_held)
 
@@ -63,8 +63,7 @@ class LogSizes:
         """Count small entries that etcd would add now, but that the log lacks."""
         for _ in range(count):
             self._missing_count += 1
-            self._append(0)
-            self.add(())
+            self.add([Entry(index=self._applied_index + 1 - self._missing_count)])
 
     def restart(self, log: MemoryStorage) -> None:
         """Record a restart with this log, before it gains the new leader's entry."""
@@ -90,7 +89,7 @@ class LogSizes:
         own_first = log.first_index() + self._missing_count
         # Entries that are not applied may still be replaced, so they have no total.
         waiting = range(max(self._applied_index + 1 - own_first, 0), len(log))
-        waiting_bytes = sum(self._allocated(log[n]) for n in waiting)
+        waiting_bytes = allocated_bytes((len(log[n].data) for n in waiting), self._go)
         if self._applied_index + 1 < own_first:  # a leader's snapshot replaced the log
             return waiting_bytes, 0
         return self._applied_bytes(first) + waiting_bytes, max(own_first - first, 0)
@@ -121,25 +120,26 @@ class LogSizes:
         is_reloaded = self._applied_index <= self._reloaded_until
         return self._reloaded_index if is_reloaded else self._first_index
 
-    def _append(self, size_bytes: int) -> None:
-        end = self._applied_index - self._base
-        if end + 1 == len(self._totals):
+    def _append(self, entries: Sequence[Entry]) -> None:
+        totals, end = self._totals, self._applied_index - self._base
+        if end + len(entries) >= len(totals):
             # Drop the totals that neither the log nor a restart can need.
             base = min(self._disk_index, self._first_held() - 1)
-            kept = self._totals[base - self._base :]
-            self._totals = _new_totals(2 * len(kept) + _TOTALS_MIN)
-            self._totals[: len(kept)], self._base, end = kept, base, len(kept) - 1
-        self._totals[end + 1] = self._totals[end] + size_bytes
-        self._applied_index += 1
+            kept = totals[base - self._base : end + 1]
+            totals = _new_totals(2 * (len(kept) + len(entries)) + _TOTALS_MIN)
+            totals[: len(kept)] = kept
+            self._totals, self._base, end = totals, base, len(kept) - 1
+        total, header_bytes, go = totals[end], self._header_bytes, self._go
+        for position, entry in enumerate(entries, end + 1):
+            if entry.data:
+                total += size_class(len(entry.data) + header_bytes, go)
+            totals[position] = total
+        self._applied_index += len(entries)
 
     def _applied_bytes(self, first: int) -> int:
         """Return the allocated bytes of the applied entries from index `first` on."""
         totals, base = self._totals, self._base
         return totals[self._applied_index - base] - totals[first - 1 - base]
-
-    def _allocated(self, entry: Entry) -> int:
-        length = len(entry.data)
-        return length and size_class(length + self._header_bytes, self._go)
 
 
 def _new_totals(count: int) -> memoryview:

@@ -104,7 +104,9 @@ def test_hot_key_is_reported_despite_a_large_history(tmp_path):
 
 
 @pytest.mark.parametrize("release", ["3.4", "3.6"])
-def test_keys_command_maps_no_values_and_adds_only_garbage_to_etcds_rss(release, tmp_path):
+def test_keys_command_maps_no_values_and_adds_only_garbage_to_etcds_rss(
+    release, tmp_path
+):
     def resident_kib(name):
         status = Path(f"/proc/{etcd.pid}/status").read_text()
         return int(re.search(rf"{name}:\s+(\d+)", status)[1])
