@@ -133,7 +133,7 @@ def compare(a: Capture, b: Capture) -> Growth:
 
 
 def _is_known(change: Change) -> bool:
-    """Return False for a size in etcd's heap that one capture lacks, and gives as 0."""
+    """Return False if a size in etcd's heap is unknown, and so 0, in one capture."""
     is_modelled = change.name in Counts.names_in("etcd")
     return not is_modelled or bool(change.before and change.after)
 

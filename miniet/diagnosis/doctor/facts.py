@@ -212,9 +212,9 @@ class Facts(RaftFacts):
         if keys is not None and keys.is_complete:
             live = self.read_live_bytes
             if not keys.is_exact or keys.history_bytes is None:
-                # A scan through the API sees no history, and not all that is left over
-                # need be history. So cap it at an estimate from the number of old
-                # revisions.
+                # A scan through the API sees only live data, and the rest of the pages
+                # may not all be history. So cap the history at an estimate from the
+                # number of old revisions.
                 most = max(by_count, _SAMPLE_ERROR * (keys.history_bytes or 0))
                 return max(0, min(most, round(in_use - _PAGE_FACTOR * live)))
             history = keys.history_bytes + RECORD_BYTES * old

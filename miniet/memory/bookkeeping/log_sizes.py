@@ -20,11 +20,11 @@ from miniet.releases import LogPosition, Truncation
 _TOTAL_BYTES = 8
 _TOTALS_MIN = 512
 _RELOADED_BYTES_PER_WRITE = 4 * MIB
-"""etcd frees the reloaded entries after about one write for each this many of their
-bytes. Measured on 3.6.14 with 9 to 180 MiB; the exact number depends on timing."""
+"""The more entries etcd has reloaded, the more writes it takes to free them: about one
+write per 4 MiB. Measured on 3.6.14 with 9 to 180 MiB; the number depends on timing."""
 _FREED_AT_STARTUP_BYTES = 8 * MIB
-"""Up to this size, etcd frees them during its startup. It usually keeps more, so count
-those. Measured on 3.6.14 and 3.7.1."""
+"""If the reloaded entries are at most this large, etcd frees them while it starts. It
+usually keeps a larger log until the next writes. Measured on 3.6.14 and 3.7.1."""
 
 
 class LogSizes:
@@ -71,7 +71,8 @@ class LogSizes:
         last_index = log.last_index() + self._missing_count
         self._first_index = self._reloaded_index = disk_index + 1
         loaded_bytes = max(self._applied_bytes(disk_index + 1), log.payload_bytes)
-        write_count = 1 + loaded_bytes // _RELOADED_BYTES_PER_WRITE  # with the leader's
+        # The new leader's empty entry is one more write.
+        write_count = 1 + loaded_bytes // _RELOADED_BYTES_PER_WRITE
         is_freed = loaded_bytes <= _FREED_AT_STARTUP_BYTES
         self._reloaded_until = -1 if is_freed else last_index + write_count
         # The replay counts as one batch, so no snapshot is due before its end.

@@ -104,7 +104,7 @@ class PlannedMember:
         return drops and self._is_snapshot_open()
 
     def log_bounds(self) -> Bounds:
-        """Return the raft log's least and most counts; empty unless timing decides."""
+        """Return bounds on the raft log's counts if they depend on timing, else {}."""
         if self.is_cut_open and not self._reload_bounds:
             return self._bounds(self._rule.catchup_entries, self._rule.longest)
         return self._reload_bounds
