@@ -160,7 +160,7 @@ def _read_server(
             answer = _fetch(client, tally)
             return _Answer(capture, answer.unseen, [*answer.notes, _FOR_THE_LOG])
         except ClientError as error:
-            # Before 3.6, etcd denies a snapshot with the code UNKNOWN.
+            # Check the text: before 3.6, this error has the gRPC status UNKNOWN.
             is_denied = str(error).endswith("permission denied")
             if is_exact or not (is_denied or error.code == "UNIMPLEMENTED"):
                 raise

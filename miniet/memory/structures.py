@@ -135,5 +135,5 @@ def traced_sizes() -> Sizes:
 
 
 def named_sizes(by_component: Mapping[Component, int]) -> Sizes:
-    """Return the bytes of the four heap structures, given those of each component."""
+    """Select the raft log, keyIndex, lease heap and watchers, keyed by their labels."""
     return Sizes({name: by_component[each] for name, each in ON_HEAP.items()})

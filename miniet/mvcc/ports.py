@@ -140,7 +140,10 @@ class IndexObserver(Protocol):
     def compacting(
         self, index: TreeIndex, start: bytes, limit: int
     ) -> AbstractContextManager[None]:
-        """Wrap one call of `TreeIndex.compact` with these arguments."""
+        """Return a context that is open during one step of the index's compaction.
+
+        The step compacts up to `limit` keys of `index`, from the key `start` on.
+        """
         ...
 
     def on_clear(self) -> None:

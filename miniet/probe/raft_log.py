@@ -67,7 +67,7 @@ class LogRule:
 
     @property
     def knows_catch_up(self) -> bool:
-        """Whether the number of entries that a truncation keeps is known."""
+        """Whether --snapshot-catchup-entries is known, or cannot be set."""
         return CATCH_UP in self.flags or not self.release.catch_up_flag
 
     @property
@@ -101,10 +101,15 @@ class LogRule:
         return LogStart(max(began_at + 1, rule.first_kept(cut)), cut)
 
     def first_indexes(self, began_at: int, saved: int, applied: int) -> tuple[int, int]:
-        """Return the lowest and the highest index at which the log can begin.
+        """Return the lowest and highest possible first index of the raft log in memory.
 
-        The arguments are those of `start`. Snapshots in memory leave no record, so the
-        last one may have been anywhere in the last interval.
+        Since 3.6, etcd also truncates the log at snapshots that it does not write to
+        disk. No file shows when the last of these was taken.
+
+        Args:
+            began_at: the index of the snapshot from which the process started.
+            saved: the index of the newest snapshot on disk.
+            applied: the applied index.
         """
         earliest = latest = saved
         if every := self.release.memory_snapshot_count:

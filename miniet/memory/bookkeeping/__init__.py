@@ -45,7 +45,7 @@ class Bookkeeping:
         _alive.add(self)
 
     def statistics(self) -> EtcdStatistics:
-        """Return the current sizes."""
+        """Return what etcd would have allocated for the raft log and the keyIndex."""
         return EtcdStatistics(*self.log.held(), self._keys.size_bytes)
 
     def close(self) -> None:

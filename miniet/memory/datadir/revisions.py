@@ -34,7 +34,7 @@ _AFTER_KEY: Final = re.compile(
 `mod_revision`, `version`, and the size of the value."""
 _LEASE_TAG: Final = 0x30
 _KUBERNETES_KEY = b"compact_rev_key"
-"""kube-apiserver writes this key whenever it compacts."""
+"""Marks a store as that of Kubernetes: kube-apiserver writes it at each compaction."""
 
 
 @dataclass(slots=True)

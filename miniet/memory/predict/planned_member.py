@@ -104,7 +104,11 @@ class PlannedMember:
         return drops and self._is_snapshot_open()
 
     def log_bounds(self) -> Bounds:
-        """Return bounds on the raft log's counts if they depend on timing, else {}."""
+        """Return the least and the most entries and bytes that the raft log can have.
+
+        Concurrent writes can delay a raft snapshot, and so a truncation. The result is
+        empty if no snapshot is in doubt, because `counts` is exact then.
+        """
         if self.is_cut_open and not self._reload_bounds:
             return self._bounds(self._rule.catchup_entries, self._rule.longest)
         return self._reload_bounds

@@ -50,7 +50,8 @@ class PlannedStage:
     """Flags that the load needs, with their lowest values. Without these flags, etcd
     would reject some of the requests."""
     known: Mapping[str, Band] = field(default_factory=dict)
-    """The raft log as a range, if timing decides whether it was just truncated."""
+    """Ranges in bytes that replace the model's prediction, by component. The raft log
+    has one if concurrent writes leave it open whether etcd has just truncated it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

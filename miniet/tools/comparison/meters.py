@@ -39,7 +39,11 @@ class NodeMeter:
         self._empty = self._memory()
 
     def _memory(self) -> NodeSizes:
-        """Measure the node, even beside others: their memory is in the baseline."""
+        """Return the node's traced sizes, never estimated ones.
+
+        `ToyNode.memory` estimates while other nodes are alive. Here their memory does
+        no harm, because each reading subtracts the baseline, which includes it.
+        """
         sizes = self._node.memory()
         return (
             NodeSizes(sizes | traced_sizes(), sizes.etcd)
