@@ -19,6 +19,9 @@ _TICKS_PER_S = 1 << 20
 """`MovableClock` rounds the time that it was advanced by down to ticks of this many per
 second. The number is a power of two, so that advancing by whole seconds causes no
 floating-point rounding error."""
+ADVANCED_S_MAX = 1e11
+"""How far a `MovableClock` may be advanced in total between resets: about 3,000 years.
+A float holds that time to 15 microseconds, and the date stays before the year 9999."""
 
 monotonic: Callable[[], float]
 """`time.monotonic`, unaffected by patches."""
@@ -99,9 +102,12 @@ class MovableClock:
     def reset(self) -> None:
         """Resynchronize `unix_s` with the system's date; `monotonic_s` is unchanged."""
         self._epoch_s = time() - self.monotonic_s()
+        self.advanced_s = 0.0
+        """The sum of the jumps since the last reset."""
 
     def advance(self, seconds: float) -> None:
         self._offset_ns += round(seconds * _NS)
+        self.advanced_s += seconds
 
     def monotonic_s(self) -> float:
         offset_s = self._offset_ns * _TICKS_PER_S // _NS / _TICKS_PER_S
@@ -120,3 +126,14 @@ def to_seconds(seconds: object, name: str = "seconds") -> float:
     if not 0 <= float(seconds) < inf:
         raise ValueError(f"{name} must be finite and at least 0, not {seconds}")
     return float(seconds)
+
+
+def to_jump(seconds: object, advanced_s: float) -> float:
+    """Convert the argument of `advance` for a clock that has moved by `advanced_s`."""
+    jump_s = to_seconds(seconds)
+    if advanced_s + jump_s > ADVANCED_S_MAX:
+        raise ValueError(
+            f"cannot advance the clock by {jump_s:g} s: it has already moved by "
+            f"{advanced_s:g} s, and the limit is {ADVANCED_S_MAX:g} s in total"
+        )
+    return jump_s

@@ -17,6 +17,7 @@ Each entry imports only from those below it.
     proxy          network faults and partitions, outside the server
     setup          arguments, certificates, users and clients
     processes      child processes that end with the program
+    interrupts     completes a cleanup after Ctrl-C
 
 Each control is implemented once, in `AsyncServer`. `Controls` forwards it by name, so
 it works the same on a thread, in a child process and for a member of a `Cluster`.

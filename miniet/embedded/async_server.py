@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, overload
 
 from miniet.backend.errors import BackendBusyError
-from miniet.clock import MovableClock, to_seconds
+from miniet.clock import MovableClock, to_jump
 from miniet.common.system import green_library
 from miniet.embedded import time_travel
 from miniet.embedded.data import RootClient, restore
@@ -160,7 +160,7 @@ class AsyncServer(MemberServer):
                 await restart
             finally:
                 if self._is_stop_due:
-                    await MemberServer.stop(self)
+                    await self.stop()
 
         loop = self.failed.get_loop()
         future = asyncio.run_coroutine_threadsafe(run(), loop)
@@ -178,12 +178,18 @@ class AsyncServer(MemberServer):
             # The restart's task stops the server, because this wait may be cancelled.
             self._is_stop_due = True
             await asyncio.wait([restart])
-        await super().stop()
+        self._is_serving = False  # other tasks may call controls during the stop
+        # Complete the shutdown even if the caller is cancelled, as by Ctrl-C.
+        stopping = asyncio.ensure_future(super().stop())
+        try:
+            await asyncio.shield(stopping)
+        finally:
+            await asyncio.wait([stopping])
 
     async def advance(self, seconds: float | timedelta) -> None:
         """Move the clock forward and run what is due; see `Server.advance`."""
         with self._while_running():
-            seconds = to_seconds(seconds)
+            seconds = to_jump(seconds, self._movable_clock.advanced_s)
             await time_travel.advance(
                 self._driver, self._movable_clock, seconds, is_held=self._is_held
             )
@@ -506,7 +512,6 @@ class AsyncServer(MemberServer):
         self._initial_members = [*self._member.engine.membership.members]
 
     async def _release(self) -> None:
-        self._is_serving = False  # other tasks may call controls during the stop
         # If the member has failed, it cannot disarm an injected alarm. Ignore that
         # error, so that the shutdown continues.
         with suppress(RequestError):

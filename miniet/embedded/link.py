@@ -2,9 +2,18 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from itertools import count
+from threading import get_ident
 from typing import Any
+
+from miniet.server.errors import NotRunningError
+
+_numbers = count()
+"""Identifies calls and blocks. The caller chooses the number, so that it can still
+name a call whose reply it never got."""
+_END_CALL_S = 10.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,19 +70,22 @@ class Link(ABC):
 
         Yields a number that identifies this `with` block in later calls.
         """
-        block = self.call("enter_block", name, arguments, keywords)
+        block = next(_numbers)
         try:
+            self.call("enter_block", block, name, arguments, keywords)
             yield block
+            if self.is_open:
+                self._exit(block, has_failed=False)
         except GeneratorExit:
             # Do not call the server: the garbage collector may be closing this
             # abandoned block on the server's own thread.
             raise
         except BaseException:
+            # Ctrl-C may have interrupted the entry or the exit. The server ignores this
+            # call unless the block is open.
             if self.is_open:
                 self._exit(block, has_failed=True)
             raise
-        if self.is_open:
-            self._exit(block, has_failed=False)
 
     @contextmanager
     def within(self, name: str, /, *arguments: Any, **keywords: Any) -> Iterator[Any]:
@@ -89,9 +101,39 @@ class Link(ABC):
         self.call("exit_block", block, has_failed, False)
 
 
+class HostedLink(Link):
+    """A link to a `HostedServer`, which owns each call once it has received it."""
+
+    def call(self, name: str, /, *arguments: Any, **keywords: Any) -> Any:
+        number = next(_numbers)
+        try:
+            return self._ask((name, arguments, keywords, get_ident(), number), None)
+        except BaseException:
+            # After Ctrl-C, the call may still be running on the server.
+            self.probe(_END_CALL_S, "end_call", number)
+            raise
+
+    def probe(self, timeout_s: float, name: str, /, *arguments: Any) -> Any:
+        with suppress(NotRunningError, TimeoutError):
+            return self._ask((name, arguments, {}), timeout_s)
+        return None
+
+    @abstractmethod
+    def _ask(self, request: tuple[Any, ...], timeout_s: float | None) -> Any:
+        """Run `HostedServer.dispatch(*request)`; raise `TimeoutError` if it is late."""
+
+
 class ServerLink(Link):
     """A link that owns the server's thread or process."""
 
+    @property
+    def has_failed(self) -> bool:
+        """Whether the member has stopped by itself, for example on a full disk."""
+        return False
+
     @abstractmethod
     def close(self) -> None:
-        """Stop the server and free its resources; re-raise any disk write error."""
+        """Stop the server and free its resources; re-raise any disk write error.
+
+        It may be called again, for example after Ctrl-C has interrupted it.
+        """

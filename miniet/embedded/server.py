@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Literal, Self
 from miniet.clock import to_seconds
 from miniet.common.system import green_library
 from miniet.embedded.controls import Controls
+from miniet.embedded.interrupts import finish
 from miniet.embedded.link import Link, Listeners, ServerLink
 from miniet.embedded.processes.process import check_can_start
 from miniet.embedded.setup.options import Options
@@ -100,6 +101,7 @@ class Server(Controls):
         self._wants_process = process
         self._clients = OwnClients(self._options.users, self._options.certificates)
         self._run: ServerLink | None = None
+        self._stopping: ServerLink | None = None  # until `stop` has closed it
         # Whether the current server thread or process (`_run`) has finished its
         # startup.
         self._has_started = False
@@ -122,8 +124,11 @@ class Server(Controls):
 
     @property
     def is_running(self) -> bool:
-        """Whether the server has started and not stopped."""
-        return self._has_started and self._run is not None and self._run.is_open
+        """Whether the server has started, and has neither stopped nor failed."""
+        run = self._run
+        return (
+            self._has_started and run is not None and run.is_open and not run.has_failed
+        )
 
     @property
     def host(self) -> str:
@@ -164,12 +169,12 @@ class Server(Controls):
             DataError: the data is damaged; the message names the file and a remedy.
             StartError: an address or file is unusable, or the server is running.
         """
-        if self._run is not None and self._run.is_open:
+        if (run := self._run) and run.is_open and not run.has_failed:
             raise StartError("the server is already running")
-        self.stop()  # Clean up after a previous run whose process was killed.
+        self.stop()  # Clean up after a previous run that has failed or was killed.
         run = self._run = self._launch()
-        _running.add(self)
         try:
+            _running.add(self)
             for recording in [*self._recordings.values()]:
                 recording.follow(run)
             started = run.call("start_up", self._last_listeners)
@@ -193,15 +198,19 @@ class Server(Controls):
         Do nothing if the server is not running. If writing the data failed, raise that
         error.
         """
+        finish(self._stop)
+
+    def _stop(self) -> None:
         # Skip the lock unless the server is running: a forked child may have inherited
         # it in the locked state.
-        with self._restarting if self.is_running else nullcontext():
-            run, self._run, self._has_started = self._run, None, False
+        is_open = self._has_started and (run := self._run) and run.is_open
+        with self._restarting if is_open else nullcontext():
+            run = self._stopping = self._run or self._stopping
+            self._run, self._has_started = None, False
         if run is not None:
-            try:
-                run.close()
-            finally:
-                _running.discard(self)
+            run.close()
+        self._stopping = None
+        _running.discard(self)
 
     def client(
         self, user: str | None = None, password: str | None = None
@@ -278,7 +287,7 @@ class Server(Controls):
             link = self._link()
             try:
                 link.call(name)
-            except Exception:
+            except BaseException:
                 if not (link.is_open and link.call("is_up")):
                     self.stop()
                 raise

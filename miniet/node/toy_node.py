@@ -331,7 +331,7 @@ class ToyNode(Calls, limits.PointsToServer):
 
     def advance(self, seconds: float | timedelta) -> None:
         """Move the clock forward. All due leases expire, and the backend commits."""
-        seconds = clock.to_seconds(seconds)
+        seconds = clock.to_jump(seconds, self._clock.advanced_s)
         with self._calling():
             self._clock.advance(seconds)
             self._commit_due = 0

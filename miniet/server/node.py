@@ -111,8 +111,12 @@ class MemberServer:
 
     @property
     def is_running(self) -> bool:
-        """Whether the server has started and not stopped."""
-        return self._is_serving
+        """Whether the server has started, and has neither stopped nor failed."""
+        return self._is_serving and not self._has_failed()
+
+    def _has_failed(self) -> bool:
+        """Return whether the member has stopped by itself; any thread may call this."""
+        return self._is_serving and self.failed.done()
 
     @property
     def host(self) -> str:
@@ -158,6 +162,8 @@ class MemberServer:
             StartError: an address or file cannot be used, the server is already
                 running, or `memory_trace` is set while miniet runs compiled.
         """
+        if self._has_failed():
+            await self.stop()
         if self._is_started:
             raise StartError("the server is already running")
         self._is_started = True

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.private_files import replace_private
 from miniet.embedded.cluster import status
+from miniet.embedded.interrupts import finish
 from miniet.embedded.link import Link
 from miniet.embedded.processes.process import Process
 from miniet.embedded.proxy.gate_faults import GateFaults
@@ -138,14 +139,17 @@ class _Api:
 
     @contextmanager
     def no_space(self) -> Iterator[None]:
-        self._alarm("ACTIVATE")
         self._alarm_count += 1
         try:
+            self._alarm("ACTIVATE")
             yield
         finally:
             self._alarm_count -= 1
-            if not self._alarm_count and self._process.is_running:
-                self._alarm("DEACTIVATE")
+            finish(self._disarm)
+
+    def _disarm(self) -> None:
+        if not self._alarm_count and self._process.is_running:
+            self._alarm("DEACTIVATE")
 
     def _alarm(self, action: str) -> None:
         from miniet.pb import rpc_pb2

@@ -7,10 +7,11 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from datetime import timedelta
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Self, overload
 
-from miniet.clock import monotonic, to_seconds
+from miniet.clock import monotonic, to_jump
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.system import unsupported
 from miniet.embedded.cluster.layout import (
@@ -23,6 +24,7 @@ from miniet.embedded.cluster.layout import (
 from miniet.embedded.cluster.member import MINIET, Member, is_miniet
 from miniet.embedded.cluster.ports import free_ports, release_ports
 from miniet.embedded.cluster.status import UNKNOWN
+from miniet.embedded.interrupts import finish
 from miniet.embedded.processes.process import ProcessGroup, check_can_start, pause
 from miniet.embedded.proxy.gate import UNNAMED
 from miniet.embedded.proxy.gate_faults import GateFaults
@@ -233,7 +235,8 @@ class Cluster:
         Raises:
             NotRunningError: there is no leader; only a leader can expire leases.
         """
-        seconds, leader = to_seconds(seconds), self.leader
+        leader = self.leader
+        seconds = to_jump(seconds, leader._advanced_s)
         for member in sorted(self.members, key=lambda member: member is leader):
             member._advance(seconds)
         for member in self._majority():
@@ -281,8 +284,8 @@ class Cluster:
         if self._size == 1:
             raise ConfigError("a single member cannot lose quorum; use Cluster(3)")
         members, sides = self.members, self._sides
-        self._split([frozenset([member]) for member in members])
         try:
+            self._split([frozenset([member]) for member in members])
             deadline = monotonic() + ELECTION_S_MAX
             waiting = members
             while waiting := tuple(filter(_may_have_leader, waiting)):
@@ -294,8 +297,8 @@ class Cluster:
                 pause(_POLL_S)
             yield
         finally:
-            if self._is_started and self.members is members:
-                self._split(sides)
+            if self._gates and self._is_started and self.members is members:
+                finish(partial(self._split, sides))
                 for member in self._majority():
                     member.wait_serving()
 
@@ -418,6 +421,7 @@ class Cluster:
         self._sides = [frozenset(members)]
         atexit.register(self._kill_members)
         self._to_stop.callback(atexit.unregister, self._kill_members)
+        self._to_stop.callback(self._kill_members)  # if Ctrl-C interrupts the shutdown
         # Temporary data is discarded anyway, so kill the members, which is faster than
         # a graceful shutdown.
         end = Member.kill if self.data_dir is None else Member.stop

@@ -198,11 +198,15 @@ class Member(Controls):
             StartError: the member is already running, or the program is missing.
         """
         with self._changing:
-            self._spawn()
+            if self.is_running:
+                raise StartError(f"{self.name} is already running")
+            try:
+                self._spawn()
+            except BaseException:  # the process would never be told to begin
+                self.kill()
+                raise
 
     def _spawn(self) -> None:
-        if self.is_running:
-            raise StartError(f"{self.name} is already running")
         check_can_start(self.name)
         if not self.log_path.parent.is_dir():
             raise StartError(
@@ -421,14 +425,17 @@ class Member(Controls):
             with suppress(MinietError):  # without a quorum, the alarm stays
                 self._alarms[-1].close()
         if self._process is not None:
-            if self._recordings and number == signal.SIGTERM:
-                self._link().probe(STOP_S_MAX, "close_client_port")
-            self._link().update_values()
+            run = self._run  # None if Ctrl-C has interrupted the startup
+            if run and self._recordings and number == signal.SIGTERM:
+                run.probe(STOP_S_MAX, "close_client_port")
+            if run:
+                run.update_values()
             self._clients.disconnect(is_outage=True)
             self._process.end(number)
             # Update the recordings again, to mark the calls that were still open as
             # ended.
-            self._link().update_values()
+            if run:
+                run.update_values()
             self._process = self._run = None
             if self._faults is not None:
                 self._faults.clear()

@@ -2,7 +2,6 @@
 
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from concurrent.futures import CancelledError
 from contextlib import ExitStack
 from functools import partial
 from typing import TYPE_CHECKING, Any, Self, overload
@@ -354,7 +353,7 @@ class Recording(Calls):
             )
             try:
                 wait(in_this_run, left_s)
-            except NotRunningError, CancelledError, RuntimeError, TimeoutError:
+            except NotRunningError, RuntimeError, TimeoutError:
                 # The server may be stopped. Retry, because another thread may restart
                 # it.
                 pause(_DOWN_POLL_S)

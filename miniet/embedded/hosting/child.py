@@ -30,7 +30,6 @@ from miniet.embedded.setup.preload import preload_http
 from miniet.embedded.setup.security import Users
 from miniet.errors import MinietError
 from miniet.server import serve
-from miniet.server.errors import NotRunningError
 from miniet.server.node import NEW_EVENT_LOOP
 from miniet.server.settings.keywords import DataDir
 from miniet.server.transport.listening import Listening
@@ -82,9 +81,6 @@ class _Child(HostedServer):
         try:
             result = await self.dispatch(*pickle.loads(request))
             reply = encode(number, (None, result, clients.disconnects))
-        except asyncio.CancelledError:
-            stopped = NotRunningError("the server stopped during the call")
-            reply = _error_reply(number, stopped, clients.disconnects)
         except Exception as error:
             reply = _error_reply(number, error, clients.disconnects)
         if not writer.is_closing():

@@ -2,15 +2,15 @@
 
 import signal
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from functools import partial
-from threading import RLock, get_ident
+from threading import RLock
 from typing import Any
 
 from miniet.clock import monotonic
 from miniet.embedded.faults.results import Live
-from miniet.embedded.link import Link, ServerLink
+from miniet.embedded.link import HostedLink, ServerLink
 from miniet.embedded.processes.launch import python_command
 from miniet.embedded.processes.process import Process, ProcessGroup
 from miniet.embedded.setup.options import Options
@@ -20,9 +20,10 @@ from miniet.server.errors import NotRunningError
 
 COMMAND = python_command("miniet.embedded.hosting.child")
 _PAUSE_POLL_S = 0.1
+_PROBE_S = 1.0
 
 
-class ChildLink(Link):
+class ChildLink(HostedLink):
     """Sends calls through the pipe of a process; results and errors are copies.
 
     Args:
@@ -49,14 +50,6 @@ class ChildLink(Link):
     @property
     def is_open(self) -> bool:
         return self._process.is_running
-
-    def call(self, name: str, /, *arguments: Any, **keywords: Any) -> Any:
-        return self._ask((name, arguments, keywords, get_ident()), None)
-
-    def probe(self, timeout_s: float, name: str, /, *arguments: Any) -> Any:
-        with suppress(NotRunningError, TimeoutError):
-            return self._ask((name, arguments, {}), timeout_s)
-        return None
 
     def call_or_queue(self, name: str, /, *arguments: Any) -> Any:
         if not self._process.is_paused:
@@ -181,16 +174,19 @@ class ServerProcess(ChildLink, ServerLink):
     """The child process of a `Server`."""
 
     def __init__(self, options: Options, clients: OwnClients) -> None:
-        self._group = ProcessGroup()
-        try:
-            process = Process(COMMAND, self._group.id, has_pipe=True)
-        except BaseException:
-            self._group.close()
-            raise
         # Do not send the `Certificates` object to the child, because this process owns
         # the certificate files and deletes them.
         setup = replace(options, certificates=None)
-        super().__init__(process, clients, "the server", setup)
+        with ExitStack() as to_end:
+            group = to_end.enter_context(closing(ProcessGroup()))
+            process = Process(COMMAND, group.id, has_pipe=True)
+            to_end.callback(process.end, signal.SIGKILL)
+            super().__init__(process, clients, "the server", setup)
+            self._to_end = to_end.pop_all()
+
+    @property
+    def has_failed(self) -> bool:
+        return bool(self.probe(_PROBE_S, "_has_failed"))
 
     def close(self) -> None:
         try:
@@ -206,5 +202,4 @@ class ServerProcess(ChildLink, ServerLink):
                 with suppress(NotRunningError):
                     self.call("shut_down")
         finally:
-            self._process.end(signal.SIGKILL)
-            self._group.close()
+            self._to_end.close()

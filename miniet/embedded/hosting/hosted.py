@@ -6,7 +6,6 @@ import tracemalloc
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from inspect import isawaitable
-from itertools import count
 from typing import TYPE_CHECKING, Any
 
 from miniet.embedded import time_travel
@@ -19,10 +18,18 @@ from miniet.embedded.setup.own_clients import OwnClients
 from miniet.embedded.setup.security import Users
 from miniet.errors import RequestError
 from miniet.memory import tracing
-from miniet.server.errors import NotRunningError, StartError
+from miniet.server.errors import NotRunningError
 
 if TYPE_CHECKING:
     from miniet.memory.stacks import Lines
+
+_STARTING = {"start_up", "restart", "reset"}
+"""Calls that may start the member, which can wait indefinitely for other members."""
+_CANCELED_BY_CTRL_C = {
+    *("start_up", "is_serving", "enter_block", "call_block"),
+    *("load", "dump", "delete", "compact", "save", "capture", "inspect", "memory"),
+}
+"""Calls that can take long, and leave a consistent server if they are cancelled."""
 
 
 class HostedServer(AsyncServer):
@@ -30,9 +37,9 @@ class HostedServer(AsyncServer):
 
     def __init__(self, options: Options, clients: OwnClients) -> None:
         self._prepare(options, clients)
-        self._starting: asyncio.Task[None] | None = None
-        self._blocks: dict[int, tuple[AbstractAsyncContextManager[Any], Any]] = {}
-        self._block_numbers = count()
+        self._running: dict[int, tuple[str, asyncio.Task[Any]]] = {}  # by call number
+        self._blocks: dict[int, AbstractAsyncContextManager[Any]] = {}  # that are open
+        self._values: dict[int, Any] = {}  # the blocks' `as` values
         self._traces_only_marks = False
 
     async def dispatch(
@@ -41,13 +48,28 @@ class HostedServer(AsyncServer):
         arguments: Sequence[Any],
         keywords: Mapping[str, Any],
         thread_id: int | None = None,
+        number: int | None = None,
     ) -> Any:
         """Call a method by name; `thread_id` is the test's calling thread.
 
-        Each call runs in its own asyncio task.
+        Each call runs in its own asyncio task. `number` identifies it to `end_call`.
         """
         calling_thread.set(thread_id)
-        return await _result_of(getattr(self, name)(*arguments, **keywords))
+        if number is not None and (task := asyncio.current_task()):
+            self._running[number] = name, task
+            task.add_done_callback(lambda _: self._running.pop(number))
+        try:
+            return await _result_of(getattr(self, name)(*arguments, **keywords))
+        except asyncio.CancelledError:
+            raise NotRunningError("the server stopped during the call") from None
+
+    async def end_call(self, number: int) -> None:
+        """Cancel or complete a call whose caller was interrupted, and wait for that."""
+        if number in self._running:
+            name, task = self._running[number]
+            if name in _CANCELED_BY_CTRL_C:
+                task.cancel()
+            await asyncio.wait([task])
 
     # ---- lifecycle
 
@@ -59,11 +81,7 @@ class HostedServer(AsyncServer):
         if previous is not None:
             self._listen_client_urls = previous.client_urls
             self._listen_metrics_urls = previous.metrics_urls
-        starting = self._starting = asyncio.ensure_future(self.start())
-        await asyncio.wait([starting])
-        if starting.cancelled():
-            raise StartError("the server was stopped during startup")
-        starting.result()
+        await self.start()
         listeners = Listeners(
             client_urls=self.client_urls,
             metrics_urls=self.metrics_urls,
@@ -75,14 +93,15 @@ class HostedServer(AsyncServer):
 
     async def shut_down(self) -> None:
         """Stop, even during a startup that waits for other members."""
-        starting, self._starting = self._starting, None
-        if starting is not None and starting.cancel():
-            await asyncio.wait([starting])
+        for name, task in [*self._running.values()]:
+            if name in _STARTING and task.cancel():
+                await asyncio.wait([task])
         try:
             await self.stop()
         finally:
             self._recorder.clear()
             self._blocks.clear()
+            self._values.clear()
 
     def is_up(self) -> bool:
         return self.is_running
@@ -117,19 +136,22 @@ class HostedServer(AsyncServer):
     # ---- `with` blocks of the caller
 
     async def enter_block(
-        self, name: str, arguments: Sequence[Any], keywords: Mapping[str, Any]
-    ) -> int:
-        """Enter the context manager that a method returns; return a block number."""
+        self,
+        block: int,
+        name: str,
+        arguments: Sequence[Any],
+        keywords: Mapping[str, Any],
+    ) -> None:
+        """Enter the context manager that a method returns, as block number `block`."""
         context = getattr(self, name)(*arguments, **keywords)
-        block = next(self._block_numbers)
-        self._blocks[block] = context, await context.__aenter__()
-        return block
+        self._values[block] = await context.__aenter__()
+        self._blocks[block] = context
 
     def read_block(self, block: int) -> Any:
         """Return the `as` value of a block; raise `NotRunningError` if it has ended."""
-        if block not in self._blocks:
+        if block not in self._values:
             raise NotRunningError("the block has ended, or the server has stopped")
-        return self._blocks[block][1]
+        return self._values[block]
 
     async def call_block(
         self, block: int, name: str, *arguments: Any, **keywords: Any
@@ -139,12 +161,14 @@ class HostedServer(AsyncServer):
         return await _result_of(method(*arguments, **keywords))
 
     async def exit_block(self, block: int, has_failed: bool, wants_value: bool) -> Any:
-        """Exit a `with` block; return its `as` value if `wants_value` is set.
+        """Exit a `with` block if it is open; return its `as` value if `wants_value`.
 
         If the returned value is `Live`, `read_block` can still read it until
         `forget_block` is called.
         """
-        context, value = self._blocks[block]
+        if block not in self._blocks:
+            return None
+        context, value = self._blocks.pop(block), self._values[block]
         if not (wants_value and isinstance(value, Live)):
             self.forget_block(block)
         if has_failed:
@@ -157,7 +181,7 @@ class HostedServer(AsyncServer):
 
     def forget_block(self, block: int) -> None:
         """Drop the value of a block that has ended."""
-        self._blocks.pop(block, None)
+        self._values.pop(block, None)
 
     def use_one_frame(self) -> None:
         """Make tracemalloc record one stack frame per allocation, which is cheaper.
@@ -241,7 +265,7 @@ class HostedServer(AsyncServer):
 
     async def close_client_port(self) -> None:
         """Clear faults and stop serving clients, so that all recorded calls end."""
-        if self.is_running:
+        if self._is_serving:
             await self._faults.clear()
             await self._grpc.stop(self._grace_s)
 

@@ -3,69 +3,95 @@
 import asyncio
 import os
 import threading
-from collections.abc import Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
+from queue import Empty, SimpleQueue
 from typing import Any
 
 from miniet.embedded.hosting.hosted import HostedServer
-from miniet.embedded.link import ServerLink
+from miniet.embedded.link import HostedLink, ServerLink
 from miniet.server.errors import NotRunningError
 from miniet.server.node import NEW_EVENT_LOOP
 
 
-class ThreadLink(ServerLink):
-    """An event loop on a new thread; only that thread touches the server."""
+class ThreadLink(HostedLink, ServerLink):
+    """An event loop on a new thread; only that thread touches the server.
+
+    Callers wait on a `SimpleQueue`. Ctrl-C could leave the lock of a `Future` held,
+    which would block the server's thread.
+    """
 
     def __init__(self, server: HostedServer) -> None:
         self._server = server
-        self._owner_pid: int | None = os.getpid()
+        self._owner_pid = os.getpid()
+        self._is_closing = False
         self._loop = NEW_EVENT_LOOP()
-        self._stop_asked: Future[None] = Future()
-        self._ended: Future[None] = Future()
+        self._stop_asked = asyncio.Event()
+        self._errors: list[BaseException] = []  # for `close` to raise once
+        self._running: Future[None] = Future()  # `close` may cancel the thread's run
         # Keeps calls from being submitted after the loop stops; they would never
         # return.
         self._submitting = threading.RLock()
         self._thread = threading.Thread(target=self._run, name="miniet", daemon=True)
-        self._thread.start()
+        try:
+            self._thread.start()
+        except BaseException:
+            self.close()
+            raise
 
     @property
     def is_open(self) -> bool:
-        return self._owner_pid == os.getpid()
+        return self._owner_pid == os.getpid() and not self._is_closing
 
-    def call(self, name: str, /, *arguments: Any, **keywords: Any) -> Any:
-        return self._submit(name, arguments, keywords).result()
+    @property
+    def has_failed(self) -> bool:
+        return self._server._has_failed()
 
-    def probe(self, timeout_s: float, name: str, /, *arguments: Any) -> Any:
-        with suppress(NotRunningError, TimeoutError):
-            return self._submit(name, arguments, {}).result(timeout_s)
-        return None
-
-    def _submit(
-        self, name: str, arguments: Sequence[Any], keywords: Mapping[str, Any]
-    ) -> Future[Any]:
+    def _ask(self, request: tuple[Any, ...], timeout_s: float | None) -> Any:
+        replies: SimpleQueue[tuple[Exception | None, Any]] = SimpleQueue()
         # Check before taking the lock: a forked child may have inherited it in the
         # locked state.
         self._check_open()
-        caller = threading.get_ident()
         with self._submitting:
             self._check_open()
-            work = self._server.dispatch(name, arguments, keywords, caller)
-            return asyncio.run_coroutine_threadsafe(work, self._loop)
+            asyncio.run_coroutine_threadsafe(self._reply(request, replies), self._loop)
+        try:
+            error, result = replies.get(timeout=timeout_s)
+        except Empty:
+            raise TimeoutError from None
+        if error is not None:
+            raise error
+        return result
+
+    async def _reply(self, request: tuple[Any, ...], replies: SimpleQueue[Any]) -> None:
+        try:
+            replies.put((None, await self._server.dispatch(*request)))
+        except BaseException as error:
+            replies.put((error, None))
 
     def close(self) -> None:
-        if self.is_open:
-            with self._submitting:
-                self._owner_pid = None
-            self._stop_asked.set_result(None)
-            self._thread.join()
-            self._ended.result()
+        if self._owner_pid != os.getpid():
+            return
+        with self._submitting:
+            self._is_closing = True
+        if (
+            self._running.cancel()
+        ):  # the thread has not begun to run, and now never will
+            self._loop.close()
+            return
+        with suppress(RuntimeError):  # an earlier call has already closed the loop
+            self._loop.call_soon_threadsafe(self._stop_asked.set)
+        self._thread.join()
+        if self._errors:
+            raise self._errors.pop()
 
     def _check_open(self) -> None:
         if not self.is_open:
             raise NotRunningError("the server is not running; call start() first")
 
     def _run(self) -> None:
+        if not self._running.set_running_or_notify_cancel():
+            return
         loop = self._loop
         try:
             with ThreadPoolExecutor() as pool:
@@ -78,12 +104,10 @@ class ThreadLink(ServerLink):
                 finally:
                     _close(loop)
         except BaseException as error:
-            self._ended.set_exception(error)
-        else:
-            self._ended.set_result(None)
+            self._errors.append(error)
 
     async def _main(self) -> None:
-        await asyncio.wrap_future(self._stop_asked)
+        await self._stop_asked.wait()
         await self._server.shut_down()
 
 

@@ -19,7 +19,7 @@ from typing import Any
 
 HEADER = struct.Struct("!QQ")
 _READ_BYTES = 1 << 16
-_ATOMIC_BYTES = 512
+_NO_SIGPIPE = getattr(socket, "MSG_NOSIGNAL", 0)
 
 
 class _Pickler(pickle.Pickler):
@@ -47,6 +47,10 @@ class Pipe:
     """The blocking end of the socket pair; several threads may call through it.
 
     One of the waiting threads reads the replies and passes them to the others.
+
+    Ctrl-C must not lose the result of a `send` or `recv`, or the stream would be
+    corrupt. So the calls are written `results.extend(map(call, arguments))`, which
+    stores the result before Python runs a signal handler.
     """
 
     def __init__(self, end: socket.socket) -> None:
@@ -54,9 +58,13 @@ class Pipe:
         self._socket = end
         self._numbers = count()
         self._sending = threading.Lock()
+        # The last message, and the size of each part of it that has been sent.
+        self._outgoing: tuple[bytes, list[int]] = b"", []
+        self._chunks: list[bytes] = []  # read, but not yet in `_received`
         self._received = bytearray()
-        self._changed = threading.Condition()
-        self._is_reading = False
+        self._lock = threading.RLock()
+        self._changed = threading.Condition(self._lock)
+        self._reader: int | None = None  # the call whose thread reads the replies
         # The replies by call number; None while a call is still waiting.
         self._replies: dict[int, bytes | None] = {}
 
@@ -64,14 +72,15 @@ class Pipe:
         """Send a request without waiting for the reply."""
         message = encode(next(self._numbers) if number is None else number, request)
         with self._sending:
-            try:
-                self._socket.sendall(message, getattr(socket, "MSG_NOSIGNAL", 0))
-            except BaseException as error:
-                # A partly sent message would corrupt the stream, so close the pipe. A
-                # short message is sent atomically, even on Ctrl-C.
-                if isinstance(error, OSError) or len(message) > _ATOMIC_BYTES:
-                    self.close()
-                raise
+            self._flush()  # the rest of a message that Ctrl-C has interrupted
+            self._outgoing = message, []
+            self._flush()
+
+    def _flush(self) -> None:
+        message, sizes = self._outgoing
+        while rest := memoryview(message)[sum(sizes) :]:
+            sizes.extend(map(self._socket.send, [rest], [_NO_SIGPIPE]))
+        self._outgoing = b"", []
 
     def ask(
         self,
@@ -96,7 +105,7 @@ class Pipe:
                     if is_late():
                         raise
         finally:
-            with self._changed:
+            with self._lock:
                 del self._replies[number]
         return pickle.loads(reply)
 
@@ -110,9 +119,12 @@ class Pipe:
                     body = bytes(received[HEADER.size : end])
                     del received[:end]
                     return number, body
-            if not (data := self._socket.recv(_READ_BYTES)):
+            if not self._chunks:
+                self._chunks.extend(map(self._socket.recv, [_READ_BYTES]))
+            if not self._chunks[0]:
                 raise BrokenPipeError("the other process has closed the pipe")
-            received += data
+            received += self._chunks[0]
+            del self._chunks[0]
 
     def close(self) -> None:
         """Close this end; calls that still wait fail."""
@@ -121,26 +133,27 @@ class Pipe:
         self._socket.close()
 
     def _read_or_wait(self, number: int, timeout_s: float | None) -> None:
-        with self._changed:
-            if self._replies[number] is not None:
-                return
-            if self._is_reading:
-                if not self._changed.wait(timeout_s):
-                    raise TimeoutError
-                return
-            self._is_reading = True
         try:
-            if timeout_s is not None and not self._received:
+            with self._lock:
+                if self._replies[number] is not None:
+                    return
+                if self._reader is not None:
+                    if not self._changed.wait(timeout_s):
+                        raise TimeoutError
+                    return
+                self._reader = number
+            if timeout_s is not None and not (self._received or self._chunks):
                 _wait_readable(self._socket, timeout_s)
             answered, reply = self.receive()
-            with self._changed:
+            with self._lock:
                 # Drop the reply if its caller no longer waits for it.
                 if answered in self._replies:
                     self._replies[answered] = reply
         finally:
-            with self._changed:
-                self._is_reading = False
-                self._changed.notify_all()
+            with self._lock:
+                if self._reader == number:
+                    self._reader = None
+                    self._changed.notify_all()
 
 
 def _wait_readable(end: socket.socket, timeout_s: float) -> None:

@@ -11,6 +11,7 @@ from typing import IO
 
 from miniet.clock import monotonic
 from miniet.common.system import keep_from_forks, require_real_files
+from miniet.embedded.interrupts import finish
 from miniet.embedded.processes.pipe import Pipe
 from miniet.server.errors import StartError
 
@@ -54,7 +55,6 @@ class Process:
     ) -> None:
         """Start the process; raise `StartError` if the program cannot run."""
         check_can_start("a server's process")
-        self._owner_pid = os.getpid()
         self.is_paused = False
         # Do not pass on ETCD_ and ETCDCTL_ variables: the user set them for another
         # server.
@@ -80,9 +80,11 @@ class Process:
                     env=inherited | dict(environment or {}),
                     process_group=process_group,
                 )
-            except OSError as error:
+            except BaseException as error:
                 self.pipe.close()
-                raise StartError(str(error)) from error
+                if isinstance(error, OSError):
+                    raise StartError(str(error)) from error
+                raise
             finally:
                 os.close(stdin)
         self.pid = self._popen.pid
@@ -90,7 +92,14 @@ class Process:
     @property
     def is_running(self) -> bool:
         """Whether the process exists, even if it is paused."""
-        return self._popen.poll() is None and self._owner_pid == os.getpid()
+        if self._popen.returncode is not None:
+            return False
+        # Do not rely on `poll`: once Ctrl-C has interrupted it, it always returns None.
+        with suppress(ChildProcessError):  # as in a forked copy of this program
+            if not os.waitid(os.P_PID, self.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT):
+                return True
+        self._popen.poll()  # reaps the process
+        return False
 
     @property
     def ending(self) -> str:
@@ -107,7 +116,7 @@ class Process:
             if number in (signal.SIGSTOP, signal.SIGCONT):
                 self.is_paused = number == signal.SIGSTOP
             # Until SIGSTOP has reached all of its threads, the process can respond.
-            if number == signal.SIGSTOP and hasattr(os, "waitid"):
+            if number == signal.SIGSTOP:
                 with suppress(ChildProcessError):  # it has ended
                     self.wait_until(self._is_stopped_or_resumed, STOP_S_MAX)
 
@@ -130,20 +139,22 @@ class Process:
         return not self.is_running
 
     def end(self, number: signal.Signals = signal.SIGTERM) -> None:
-        """Send a signal and wait; kill the process if it does not end in time."""
-        if self.is_running:
-            self.send_signal(number)
-            self.send_signal(signal.SIGCONT)  # a paused process does not see SIGTERM
-            if number == signal.SIGKILL or not self.wait(STOP_S_MAX):
-                self._popen.kill()
-                # Poll instead of calling `Popen.wait`, which never returns if an
-                # exception from a signal handler has interrupted `poll`. Count the
-                # polls instead of measuring time, because a test may have replaced the
-                # clock.
-                for _ in range(round(STOP_S_MAX / _POLL_S)):
-                    if self._popen.poll() is not None:
-                        break
-                    pause(_POLL_S)
+        """Send a signal and wait; kill the process after a timeout or Ctrl-C."""
+        try:
+            if number != signal.SIGKILL:
+                self.send_signal(number)
+                self.send_signal(signal.SIGCONT)  # a paused process sees no SIGTERM
+                self.wait(STOP_S_MAX)
+        finally:
+            finish(self._kill)
+
+    def _kill(self) -> None:
+        self.send_signal(signal.SIGKILL)
+        # Count the polls instead of measuring time: a test may have replaced the clock.
+        for _ in range(round(STOP_S_MAX / _POLL_S)):
+            if not self.is_running:
+                break
+            pause(_POLL_S)
         self.pipe.close()
 
 
@@ -163,6 +174,9 @@ class ProcessGroup:
 
     def close(self) -> None:
         """Kill all processes of the group."""
+        finish(self._kill)
+
+    def _kill(self) -> None:
         if self._leader.is_running:
             os.killpg(self.id, signal.SIGKILL)
         self._leader.end(signal.SIGKILL)

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from functools import cached_property
 
+from miniet.embedded.interrupts import finish
 from miniet.embedded.proxy.gates import Gates
 from miniet.embedded.setup.own_clients import OwnClients
 
@@ -68,12 +69,12 @@ class GateFaults:
     @contextmanager
     def _fault(self, name: str) -> Iterator[None]:
         self._active[fault := object()] = name
-        self._update()
         try:
+            self._update()
             yield
         finally:
             if self._active.pop(fault, None):
-                self._update()
+                finish(self._update)
 
     def _update(self) -> None:
         names = self._active.values()

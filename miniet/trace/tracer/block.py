@@ -269,7 +269,7 @@ class Block:
     @property
     def is_running(self) -> bool:
         """Whether the server has neither stopped nor restarted."""
-        return self._server.is_running and self._server._member is self._member
+        return self._server._is_serving and self._server._member is self._member
 
 
 def _collect_garbage() -> None:

@@ -9,7 +9,10 @@ from pathlib import Path
 import pytest
 
 import miniet
+from miniet.client import ClientError
+from tests.integration.embedded.modes import started
 from tests.support.api_client import ApiClient
+from tests.support.small_disk import SmallDisk
 
 ROOT = Path(__file__).parents[3]
 
@@ -61,7 +64,7 @@ def test_member_on_a_full_disk_stops_and_keeps_acknowledged_writes(
     count, _, rest = refusal.partition(" ")
     assert rest == read == "UNAVAILABLE etcdserver: server stopped"
     assert health == "503"
-    assert control == "True etcdserver: server stopped"
+    assert control == "False etcdserver: server stopped"
     assert "stopping after a fatal error" in done.stderr
     assert 20 < int(count) < 200
     with miniet.Server(tmp_path) as etcd, ApiClient(etcd.endpoint) as client:
@@ -85,3 +88,25 @@ def test_server_restarts_after_a_write_failure_during_stop(tmp_path: Path) -> No
         resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
     with etcd, ApiClient(etcd.endpoint) as client:
         assert client.range(b"k").count == 1
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("mode", ["thread", "process", "async"])
+def test_server_that_stopped_on_a_full_disk_is_not_running_and_starts_again(
+    tmp_path: Path, mode: str
+) -> None:
+    with (
+        SmallDisk(tmp_path / "disk", 70 << 20) as disk,
+        started(mode, data_dir=disk.path) as (etcd, _),
+    ):
+        client = etcd.client()
+        client.put("kept", "value")
+        disk.fill()
+        assert etcd.is_running
+        with pytest.raises(ClientError):
+            all(client.put(f"key-{number}", bytes(500_000)) for number in range(400))
+        assert not etcd.is_running
+        disk.grow(400 << 20)
+        etcd.start()
+        assert etcd.is_running
+        assert etcd.dump("kept") == {"kept": "value"}

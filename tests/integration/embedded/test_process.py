@@ -128,15 +128,15 @@ def test_thread_that_wakes_late_after_a_restart_does_not_break_new_connections(
 @pytest.mark.extended
 def test_recorded_calls_can_be_read_while_the_server_is_stopping(etcd, monkeypatch):
     process, counts = etcd._link()._process, []
-    end = process.end
+    kill = process._kill
 
-    def read_then_end(number):
+    def read_then_kill():
         counts.append(len(calls))  # the server has stopped, but its process remains
-        end(number)
+        kill()
 
     with etcd.recording("Put") as calls:
         etcd.client().put("a")
-        monkeypatch.setattr(process, "end", read_then_end)
+        monkeypatch.setattr(process, "_kill", read_then_kill)
         etcd.stop()
     assert counts == [1]
 

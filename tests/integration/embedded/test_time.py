@@ -2,6 +2,7 @@
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from datetime import timedelta
 
 import grpc
@@ -9,7 +10,9 @@ import pytest
 
 import miniet
 from miniet.client import ClientError
+from miniet.clock import ADVANCED_S_MAX
 from miniet.pb import rpc_pb2
+from tests.integration.embedded.modes import MINIET, started
 
 
 @pytest.mark.extended
@@ -153,3 +156,34 @@ def test_advancing_the_clock_commits_the_backend_of_every_member():
             cluster.advance(60)
             for member in cluster.members:
                 assert member.client().status().dbSizeInUse > count * 100_000
+
+
+@pytest.mark.parametrize(
+    "mode",
+    [
+        "node",
+        "thread",
+        *(pytest.param(m, marks=pytest.mark.extended) for m in MINIET[1:]),
+    ],
+)
+def test_jump_past_the_limit_is_rejected_before_the_clock_moves(mode):
+    def check_lease():
+        client.put("key", "value", lease=client.lease(60))
+        for seconds in 1e18, 1e300, ADVANCED_S_MAX / 2:
+            with pytest.raises(ValueError, match=r"the limit is 1e\+11 s in total"):
+                etcd.advance(seconds)
+        etcd.advance(59.5)
+        assert client.get("key") == b"value"
+        etcd.advance(0.5)
+        assert client.get("key") is None
+
+    with ExitStack() as stack:
+        if mode == "node":
+            etcd = client = stack.enter_context(miniet.ToyNode())
+        else:
+            etcd, reset = stack.enter_context(started(mode, clock="frozen"))
+            client = etcd.client()
+            etcd.advance(ADVANCED_S_MAX)
+            reset()  # the limit is not shared with earlier tests
+        etcd.advance(ADVANCED_S_MAX - 100)
+        check_lease()

@@ -107,8 +107,8 @@ SERVER_MAY_IMPORT: dict[str, set[str]] = {
 }
 # The entries of a folder in import order: each imports only from those before it.
 ORDER_INSIDE = {
-    "embedded": "processes setup proxy link data faults time_travel sizes budget "
-    "async_server hosting controls server cluster",
+    "embedded": "interrupts processes setup proxy link data faults time_travel sizes "
+    "budget async_server hosting controls server cluster",
     "trace": "keys data output memory_trace tracer",
 }
 # These modules decode entries or key-value pairs with protobuf, but no message outlives
