@@ -187,8 +187,10 @@ class Wal:
             wal._sync_directory(building)
             building.rename(path)
             wal._sync_directory(path.parent)
-        except BaseException:
+        except BaseException as error:
             wal._release_files()
+            if isinstance(error, OSError):  # a failed preallocation can keep its blocks
+                shutil.rmtree(building, ignore_errors=True)
             raise
         return wal
 

@@ -1,5 +1,6 @@
 """The log as its owner uses it: create, append, flush, cut, open again."""
 
+import errno
 import os
 import resource
 import shutil
@@ -116,6 +117,18 @@ def test_create_replaces_an_unfinished_wal_tmp_directory(directory: Path) -> Non
     assert contents.metadata == METADATA
     assert not leftover.exists()
     wal.close()
+
+
+@pytest.mark.patching
+def test_failed_preallocation_leaves_no_file(directory: Path, monkeypatch) -> None:
+    def allocate_half(fd: int, size_bytes: int) -> None:  # as ext4 does
+        os.write(fd, bytes(size_bytes // 2))
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    monkeypatch.setattr("miniet.wal.wal.preallocate", allocate_half)
+    with pytest.raises(OSError, match="No space left"):
+        create(directory)
+    assert os.listdir(directory.parent) == []
 
 
 def test_create_rejects_an_existing_wal(directory: Path) -> None:
