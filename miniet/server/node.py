@@ -20,6 +20,7 @@ from miniet.server.errors import NotRunningError, StartError
 from miniet.server.member.bootstrap import (
     BuiltMember,
     build_member,
+    describe_failure,
     has_log,
     wal_directory_of,
 )
@@ -172,7 +173,8 @@ class MemberServer:
         except BaseException as error:
             await self.stop()
             if isinstance(error, (OSError, CompiledError)):
-                raise StartError(str(error)) from error
+                message = describe_failure(error, self.config, self.data_dir)
+                raise StartError(message) from error
             raise
 
     async def stop(self) -> None:

@@ -17,8 +17,11 @@ import os
 import random
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from errno import EDQUOT, EFBIG, ENOSPC
 from functools import partial
+from math import ceil
 from pathlib import Path
+from tempfile import TemporaryFile
 from typing import Any
 
 from google.protobuf.message import DecodeError
@@ -29,7 +32,9 @@ from miniet.backend.mapped_file import preload
 from miniet.clock import Clock
 from miniet.common.directories import TemporaryDirectory, make_directory, sync_directory
 from miniet.common.schema import CONSISTENT_INDEX_KEY, META_BUCKET
+from miniet.common.system import reserve_space
 from miniet.common.terminal import get_logger
+from miniet.common.units import KIB, MIB
 from miniet.engine import Engine, EngineConfig
 from miniet.engine.compactor import Compactor, PeriodicCompactor, RevisionCompactor
 from miniet.engine.log_snapshots import truncation_of
@@ -40,6 +45,7 @@ from miniet.pb import etcdserver_pb2
 from miniet.raft import EntryType, MemoryStorage, Snapshot
 from miniet.raft.codec import decode_conf_change
 from miniet.raft.sizes import NO_LIMIT
+from miniet.releases import WAL_SEGMENT_BYTES
 from miniet.server.member.followed import FILE_NAME, FollowedRelease
 from miniet.server.member.log_store import DiskLog, LogStore, MemoryLog
 from miniet.server.member.logged_passwords import hash_truncated
@@ -51,6 +57,7 @@ from miniet.server.member.tokens import tokens_of
 from miniet.server.rpc.recorders import CallMetrics, Durations
 from miniet.server.rpc.statistics import NetworkStatistics, ServerStatistics
 from miniet.server.settings.config import Config
+from miniet.server.settings.keywords import DataDir
 from miniet.wal import (
     SnapshotFiles,
     TornWriteError,
@@ -64,6 +71,7 @@ from miniet.wal import (
 logger = get_logger(__name__)
 
 _EMPTY_BACKEND_BYTES_MAX = 64 << 10
+_NEW_BACKEND_BYTES = 64 * mmap.PAGESIZE  # about 20 pages are in use after startup
 _RESTORE = "restore the whole data directory from a single backup"
 
 _LMDB_OVERHEAD_BYTES = 12 * mmap.PAGESIZE
@@ -323,6 +331,21 @@ def wal_directory_of(config: Config, data_dir: Path) -> Path:
     return Path(config.wal_dir) if config.wal_dir else data_dir / "member" / "wal"
 
 
+def describe_failure(error: Exception, config: Config, data_dir: DataDir | None) -> str:
+    """Return a startup error's message; on a full disk, add the space needed."""
+    if not isinstance(error, OSError) or error.errno not in (ENOSPC, EDQUOT, EFBIG):
+        return str(error)
+    if data_dir is None or has_log(config, data_dir):
+        place = error.filename or data_dir or "the temporary directory"
+        return f"{place}: {error.strerror}; free up space, then restart"
+    return (
+        f"{error.strerror}: a new server needs {ceil(WAL_SEGMENT_BYTES / MIB)} MiB for "
+        f"the WAL in {wal_directory_of(config, Path(data_dir))}, and "
+        f"{_NEW_BACKEND_BYTES // KIB} KiB for the database in {data_dir}; free up "
+        "space or choose another directory"
+    )
+
+
 def _is_filled(directory: Path) -> bool:
     return directory.exists() and any(directory.iterdir())
 
@@ -464,15 +487,11 @@ def _open_log(
     """
     directory = wal_directory_of(config, root.parent)
     database = root / "snap" / "db"
+    sync = not config.unsafe_no_fsync
     snapshots = SnapshotFiles(
-        root / "snap",
-        sync=not config.unsafe_no_fsync,
-        on_fsync=durations.snap_fsync_s.observe,
+        root / "snap", sync=sync, on_fsync=durations.snap_fsync_s.observe
     )
-    options: dict[str, Any] = {
-        "sync": not config.unsafe_no_fsync,
-        "on_fsync": durations.wal_fsync_s.observe,
-    }
+    options: dict[str, Any] = {"sync": sync, "on_fsync": durations.wal_fsync_s.observe}
     if _is_filled(directory):
         open_wal = partial(Wal.open, **options)
         wal, contents, snapshot = _read_repaired_log(directory, snapshots, open_wal)
@@ -503,7 +522,11 @@ def _open_log(
                 remedy="check --wal-dir, restore the WAL, or use an empty directory",
             )
         identity = joined or _new_identity(config)
-        wal = Wal.create(directory, identity.SerializeToString(), **options)
+        # Reserve the database's space meanwhile, so that a disk that is too small for
+        # both fails now. Once the WAL exists, it is not safe to delete it.
+        with TemporaryFile(dir=database.parent) as placeholder:
+            reserve_space(placeholder.fileno(), _NEW_BACKEND_BYTES)
+            wal = Wal.create(directory, identity.SerializeToString(), **options)
     log = DiskLog(
         wal,
         directory,
