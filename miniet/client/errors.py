@@ -4,7 +4,7 @@ from miniet.errors import MinietError
 
 
 class ClientError(MinietError):
-    """The server rejected a request, or cannot be reached.
+    """A request failed. A write may still have been applied, as after a timeout.
 
     Args:
         message: a one-line description of the failure, for the user.

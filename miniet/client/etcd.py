@@ -418,7 +418,8 @@ class EtcdClient(Calls):
                 f"{self.endpoint.address} did not respond to the {name} request in time"
             )
         else:
-            message = f"{self.endpoint.address} refused {name}: {details}"
+            # Not "refused": no status proves that the request had no effect.
+            message = f"the {name} request to {self.endpoint.address} failed: {details}"
         return error_of(message, code)
 
 

@@ -83,7 +83,7 @@ def test_old_revision_is_unreadable_after_compact_and_defragment(
 def test_only_a_compacted_revision_raises_compacted_error(client, call):
     old, new = client.put("a"), client.put("a")
     client.compact(new)
-    text = r"refused \w+: etcdserver: mvcc: required revision has been compacted$"
+    text = r"failed: etcdserver: mvcc: required revision has been compacted$"
     with pytest.raises(CompactedError, match=text) as compacted:
         call(client, old)
     with pytest.raises(ClientError, match="future") as future:
@@ -145,7 +145,10 @@ def test_rejected_watcher_raises_a_client_error(client: EtcdClient) -> None:
 def test_rpc_error_includes_the_server_message_and_code(client: EtcdClient) -> None:
     with pytest.raises(ClientError) as refusal:
         client.put(b"")
-    assert str(refusal.value).endswith("refused Put: etcdserver: key is not provided")
+    assert str(refusal.value) == (
+        f"the Put request to {client.endpoint.address} failed: "
+        "etcdserver: key is not provided"
+    )
     assert refusal.value.code == "INVALID_ARGUMENT"
 
 

@@ -48,7 +48,7 @@ class Player:
         try:
             result = call()
         except ClientError as error:
-            text = str(error).rpartition("refused")[2]
+            text = str(error).split(": ", 1)[-1]
             result = type(error), error.code, text, vars(error)
         if isinstance(result, Message):
             for name in ("cluster_id", "member_id", "raft_term"):
