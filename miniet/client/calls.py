@@ -11,6 +11,7 @@ from google.protobuf.message import Message
 
 from miniet.client.errors import ClientError
 from miniet.common.keys import prefix_range, to_bytes
+from miniet.common.protowire import NESTED_TOO_DEEPLY, NESTING_MAX
 from miniet.pb import kv_pb2, rpc_pb2
 
 LONG_TIMEOUT_S = 600.0
@@ -205,6 +206,7 @@ def check_request(method: str, request: object) -> None:
     """Raise `TypeError` if a request has the wrong type for one of etcd's methods.
 
     Types are compared by name, because other etcd clients have their own classes.
+    A txn whose response could be nested too deeply to parse raises `ClientError`.
     """
     expected = REQUEST_NAMES.get(method.removeprefix("/etcdserverpb."))
     if isinstance(request, Message):
@@ -214,6 +216,16 @@ def check_request(method: str, request: object) -> None:
     if expected and not fits:
         given = type(request).__name__
         raise TypeError(f"{method} takes a miniet.pb.rpc_pb2.{expected}, not {given}")
+    if expected == "TxnRequest" and isinstance(request, Message):
+        _check_nesting(request, 1)
+
+
+def _check_nesting(txn: Any, depth: int) -> None:
+    if depth > NESTING_MAX:
+        raise ClientError(f"the txn was not sent: {NESTED_TOO_DEEPLY}", "INTERNAL")
+    for operation in (*txn.success, *txn.failure):
+        if operation.WhichOneof("request") == "request_txn":
+            _check_nesting(operation.request_txn, depth + 1)
 
 
 def interval(

@@ -16,6 +16,10 @@ FIXED64: Final = 1
 LENGTH_DELIMITED: Final = 2
 FIXED32: Final = 5
 
+NESTING_MAX: Final = 49
+"""How deeply txns may nest. Python's protobuf cannot parse a deeper response."""
+NESTED_TOO_DEEPLY: Final = f"txns are nested more than {NESTING_MAX} deep"
+
 _UINT64_MASK: Final = (1 << 64) - 1
 _LAST: Final = [bytes((value,)) for value in range(128)]
 _CONTINUED: Final = [bytes((value | 128,)) for value in range(128)]

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from google.protobuf.message import DecodeError, Message
+from google.protobuf.message import Message
 
 from miniet.engine.results import DeleteRangeResult, OpResult, PutResult, TxnResult
 from miniet.errors import RequestError
@@ -42,14 +42,10 @@ def reject_unsupported(request: Message) -> None:
 
 
 def received(request: Message) -> Message:
-    """Serialize and parse a txn again, to enforce protobuf's limit on nesting."""
+    """Convert a txn to miniet's class, because other clients have their own."""
     if request.DESCRIPTOR.name != "TxnRequest":
         return request
-    try:
-        return pb.TxnRequest.FromString(request.SerializeToString())
-    except DecodeError as error:
-        text = f"grpc: error unmarshalling request: {error}"
-        raise rpc_errors.CallError(rpc_errors.Code.INTERNAL, text) from None
+    return pb.TxnRequest.FromString(request.SerializeToString())
 
 
 def fill(response: Any, result: OpResult) -> Any:

@@ -16,6 +16,7 @@ from enum import IntEnum
 from typing import Any, Never, get_args
 
 from miniet.common.keys import key_text, to_bytes
+from miniet.common.protowire import NESTED_TOO_DEEPLY, NESTING_MAX
 from miniet.engine import request_codec, validation
 from miniet.engine.errors import DuplicateKeyError
 from miniet.testing import wire
@@ -37,8 +38,6 @@ from miniet.testing.api import (
 )
 from miniet.testing.properties import InvalidRequestError
 
-NESTING_MAX = 49
-"""How deeply txns may nest. Python's protobuf cannot parse a deeper response."""
 WATCHERS_MAX = 100_000
 """The largest `count` of an `OpenWatcher`."""
 
@@ -84,7 +83,7 @@ def _request(given: Any, kinds: tuple[type, ...], place: str, depth: int) -> Any
     kind = next(each for each in kinds if isinstance(given, each))
     if kind is Txn and depth >= NESTING_MAX:
         top = place.partition(".")[0]
-        raise ValueError(f"{top}: txns are nested more than {NESTING_MAX} deep")
+        raise ValueError(f"{top}: {NESTED_TOO_DEEPLY}")
     values: dict[str, Any] = {}
     for field in fields(kind):
         name, value = field.name, getattr(given, field.name)

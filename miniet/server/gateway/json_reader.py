@@ -15,6 +15,7 @@ from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.json_format import ParseDict, ParseError
 from google.protobuf.message import Message
 
+from miniet.common.protowire import NESTED_TOO_DEEPLY, NESTING_MAX
 from miniet.pb._pool import is_repeated
 
 _SPACES: Final = " \t\r\n"
@@ -124,6 +125,7 @@ def _prepare(
     descriptor: Descriptor,
     is_protojson: bool,
     txn_ops_max: int | None,
+    txn_depth: int = 0,
 ) -> None:
     """Prepare a parsed JSON document for `json_format`, in place.
 
@@ -133,10 +135,13 @@ def _prepare(
     URL-safe, because `json_format` decodes the standard alphabet only with a warning.
 
     Raises:
-        ParseError: the value of a `bytes` field is not base64.
+        ParseError: a `bytes` field is not base64, or txns are nested too deeply.
     """
     if not isinstance(document, dict):
         return  # `json_format` will reject it, unless it is null
+    txn_depth += descriptor.name == "TxnRequest"
+    if txn_depth > NESTING_MAX:
+        raise ParseError(NESTED_TOO_DEEPLY)
     for name, value in document.items():
         field = descriptor.fields_by_name.get(name)
         if field is None:
@@ -148,7 +153,7 @@ def _prepare(
             if txn_ops_max is not None and descriptor.name == "TxnRequest":
                 del parts[txn_ops_max + 1 :]
             for each in parts:
-                _prepare(each, field.message_type, is_protojson, txn_ops_max)
+                _prepare(each, field.message_type, is_protojson, txn_ops_max, txn_depth)
         elif field.type == FieldDescriptor.TYPE_BYTES and isinstance(value, str):
             digits = _base64_digits(value, is_protojson)
             if digits is None:

@@ -289,7 +289,7 @@ def nested_txn(depth):
         (lambda n: n.watch("k", start_revision=-1), ClientError, "compacted"),
         (lambda n: n.advance(-1), ValueError, "at least 0"),
         (lambda n: n.advance(float("nan")), ValueError, "finite"),
-        (lambda n: n.txn(nested_txn(60)), ClientError, "unmarshalling"),
+        (lambda n: n.txn(nested_txn(60)), ClientError, "nested more than 49"),
         (lambda n: n.txn(nested_txn(0), lease=1), TypeError, "lease"),
         (lambda n: n.defrag(), AttributeError, "object has no attribute 'defrag'$"),
         (lambda n: type(n)(emulates="3.4"), TypeError, "unexpected.*'emulates'$"),
