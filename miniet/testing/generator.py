@@ -48,6 +48,11 @@ _IDLE_KEY = b"0"
 """The idle watcher's key. It sorts before `_KEYS`, so their ranges never contain it."""
 _FROM_KEY = b"\0"
 _SOMETIMES = (False, False, True)
+_TXNS_BEFORE, _TXNS_AFTER = (0, 0, 0, 1, 2, 3, 3, 5), (0, 0, 0, 1, 1, 2)
+"""How many txns `cycle_keys` writes before each compact revision, and after the last.
+
+Two txns close one generation of each key.
+"""
 _CROWD = 48
 """How many identical watchers to open so that three writes fill their stream's queue of
 128 responses."""
@@ -253,6 +258,34 @@ class Generator:
             self._use_stream: 7 * self._watchers,
         }
         self._run_one(weights)
+
+    def cycle_keys(
+        self, choose: Callable[[int], int], compaction_count: int, steps_max: int
+    ) -> int:
+        """Create and delete the keys repeatedly, then compact among their generations.
+
+        Each txn creates half of the keys and deletes the others. At a revision that is
+        compacted later, two keys are written as in the previous txn instead. So each
+        compaction meets a creation, a tombstone, an update and an earlier tombstone.
+
+        Return the number of steps. Compactions are left out to fit `steps_max`.
+        """
+        self._choose, keys = choose, self._keys
+        plan = [False] * self._pick(_TXNS_AFTER)  # whether to compact at each txn
+        for _ in range(compaction_count):
+            longer = [False] * self._pick(_TXNS_BEFORE) + [True, *plan]
+            plan = longer if len(longer) + sum(longer) <= steps_max else plan
+        if not any(plan):
+            return 0
+        live, revisions = {*keys[2:]}, []
+        for is_compacted in plan:
+            live ^= {*keys[::3]} if is_compacted else {*keys}
+            writes = (self._new_put(k) if k in live else DeleteRange(k) for k in keys)
+            self._add(Txn(success=tuple(writes)))
+            revisions += [self._model.revision] * is_compacted
+        for at in revisions:
+            self.extend([Compact(at), Range(*self._everything, revision=at)])
+        return len(plan) + len(revisions)
 
     def discard_a_revision(self, choose: Callable[[int], int], steps_max: int) -> None:
         """Append a compaction that discards a revision, unless the history has one.

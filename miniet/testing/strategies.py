@@ -10,6 +10,7 @@ from miniet.testing.api import History, Put
 from miniet.testing.generator import Generator, puts_of
 
 _KEYS_MAX, _KEY_DRAWS = 4, 8
+_COMPACTIONS_MAX = 4
 
 
 @st.composite
@@ -28,9 +29,10 @@ def histories(
 ) -> History:
     """Draw a list of requests for an empty server.
 
-    Most histories have a compaction that discards a revision. If the random steps
-    include no such compaction, one is usually appended, provided that `max_steps`
-    allows it. The last revision is never compacted, so your test can compact it.
+    Most histories have a compaction that discards a revision. If `max_steps` allows
+    it, the random steps are usually followed by txns that create and delete the keys
+    several times, and by compactions among those generations. The last revision is
+    never compacted, so your test can compact it.
 
     Args:
         min_steps, max_steps: bounds on the number of steps. A step is one request plus
@@ -74,12 +76,14 @@ def histories(
     )
     if own:
         generator.put()  # `check_cache` needs at least one put that it can repeat
-    # Usually end with a compaction. Hypothesis shrinks this choice to False.
-    has_ending = _choose(draw, 16) > 0
+    # Usually end with compactions. Hypothesis shrinks this choice to fewer, or none.
+    ending = _choose(draw, 16)
     # Draw the steps as a list, so that Hypothesis can shrink by deleting whole steps.
     steps = draw(st.lists(_step(generator), min_size=min_steps, max_size=max_steps))
-    if has_ending:
-        generator.discard_a_revision(partial(_choose, draw), max_steps - len(steps))
+    if ending:
+        choose, left = partial(_choose, draw), max_steps - len(steps)
+        left -= generator.cycle_keys(choose, min(ending - 1, _COMPACTIONS_MAX), left)
+        generator.discard_a_revision(choose, left)
     generator.finish()
     # `check_cache` rejects a history whose puts all fail. A plain put cannot fail.
     plain = {Put(put.key, put.value) for put in puts_of(generator.history)}

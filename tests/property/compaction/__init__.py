@@ -7,6 +7,7 @@ server, and `test_basics.py`, which tests a store. Each further file has one sub
     test_memory_laws      what each structure keeps, frees, and rebuilds at a restart
     test_basics           reads, writes and crashes during a compaction
     test_node             the toy node's structures after random histories
+    test_generations      random histories reach every shape of keyIndex
     test_crashes          a compaction or defragmentation is stopped, and then repeated
     test_defragmentation  every bucket is kept, and the free pages are removed
     test_reset            a server responds after `reset()` as a new one does
