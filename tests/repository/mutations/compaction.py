@@ -199,6 +199,18 @@ ETCD_BUGS = (
         "            closed[0] = Generation(created, closed[0].version, left)",
     ),
     _bug(
+        name="mvcc/third-generation-is-not-dropped",
+        breaks="a compaction drops at most two generations of a key",
+        file="miniet/mvcc/key_index.py",
+        old="for each in self.closed or () if each.deleted_main > at]",
+        new="for n, each in enumerate(self.closed or ())"
+        " if n > 1 or each.deleted_main > at]",
+        tests=(
+            f"{_FOLDER}/test_node.py::"
+            "test_compaction_leaves_one_revision_per_live_key_and_the_whole_raft_log",
+        ),
+    ),
+    _bug(
         name="mvcc/index-step-skips-a-key",
         breaks="the key between two steps of the index compaction loses its value",
         file="miniet/mvcc/tree_index.py",
