@@ -247,6 +247,8 @@ def _become_pytest(tree: Path, log_path: Path, tests: Sequence[str]) -> NoReturn
                 # compiled anew each time.
                 "--assert=plain",
                 *("-W", "ignore::pytest.PytestAssertRewriteWarning"),
+                # Hypothesis looks for its PRNG's referrers, which `gc.freeze` hides.
+                *("-W", "ignore:It looks like `register_random`"),
                 f"--basetemp={tree / _SCRATCH}",
                 *tests,
             ],
