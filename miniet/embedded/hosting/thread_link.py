@@ -3,7 +3,7 @@
 import asyncio
 import os
 import threading
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future
 from contextlib import suppress
 from queue import Empty, SimpleQueue
 from typing import Any
@@ -92,35 +92,12 @@ class ThreadLink(HostedLink, ServerLink):
     def _run(self) -> None:
         if not self._running.set_running_or_notify_cancel():
             return
-        loop = self._loop
         try:
-            with ThreadPoolExecutor() as pool:
-                loop.set_default_executor(pool)
-                # Make the pool start a worker thread now. Stopping the server at
-                # interpreter exit needs one, and Python 3.12 cannot start threads then.
-                pool.submit(int)
-                try:
-                    loop.run_until_complete(self._main())
-                finally:
-                    _close(loop)
+            with asyncio.Runner(loop_factory=lambda: self._loop) as runner:
+                runner.run(self._main())
         except BaseException as error:
             self._errors.append(error)
 
     async def _main(self) -> None:
         await self._stop_asked.wait()
         await self._server.shut_down()
-
-
-def _close(loop: asyncio.AbstractEventLoop) -> None:
-    """Close a loop as `asyncio.Runner` does, but without starting a thread.
-
-    The Runner waits for the loop's thread pool on a new thread, and Python 3.12 starts
-    no threads while it exits.
-    """
-    left = asyncio.all_tasks(loop)
-    for task in left:
-        task.cancel()
-    if left:
-        loop.run_until_complete(asyncio.gather(*left, return_exceptions=True))
-    loop.run_until_complete(loop.shutdown_asyncgens())
-    loop.close()
