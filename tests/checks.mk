@@ -93,7 +93,7 @@ embedded: $(INSTALLED)
 		$(filter-out $(LAB_TESTS),$(wildcard tests/integration/embedded/test_*.py)) \
 		$(addprefix tests/integration/memory/,test_estimates.py test_figures.py test_trace_accuracy.py) \
 		$(addprefix tests/conformance/,client/test_unlike_miniet.py commands/test_trace_data.py) \
-		tests/unit/testing/test_check_cache.py tests/unit/testing/test_other_watchers.py \
+		$(addprefix tests/unit/testing/,test_check_cache.py test_other_watchers.py test_sharded_caches.py) \
 		tests/repository/docs/test_testing.py tests/repository/docs/test_compaction.py $(ARGS)
 	@$(UNLESS_HELP) $(BIN)/python -m pytest -o etcd_process=true tests/integration/embedded $(ARGS)
 

@@ -53,6 +53,7 @@ EXTENDED_SUITES = (
     "tests/unit/tools/lab/output/test_plots.py",
     "tests/unit/testing/test_check_cache.py",
     "tests/unit/testing/test_other_watchers.py",
+    "tests/unit/testing/test_sharded_caches.py",
     "tests/unit/trace/keys/test_key_shapes.py::test_sparkline_points_match_the_true_counts_of_new_keys",
     "tests/unit/trace/data/test_key_table.py::test_key_table_values_match_the_true_values_for_random_workloads",
     "tests/unit/trace/data/test_key_table.py::test_key_that_becomes_hot_late_",

@@ -28,7 +28,7 @@ from miniet.embedded.data import RootClient, restore
 from miniet.embedded.faults.faults import Faults
 from miniet.embedded.faults.held_calls import AsyncHeldCalls
 from miniet.embedded.faults.holds import AsyncHold
-from miniet.embedded.faults.methods import Scope, Selector, calls_of
+from miniet.embedded.faults.methods import Scope, Selector, Watching, calls_of
 from miniet.embedded.faults.recorder import AsyncRecording, Recorder
 from miniet.embedded.faults.results import Failure
 from miniet.embedded.processes.process import check_can_start
@@ -44,7 +44,6 @@ from miniet.server.node import MemberServer
 from miniet.server.settings.config import Config
 from miniet.server.settings.keywords import DataDir
 from miniet.server.transport.listening import Listening
-from miniet.watch.watcher import WatcherState
 
 if TYPE_CHECKING:
     from miniet.client.etcd import EtcdClient
@@ -359,20 +358,17 @@ class AsyncServer(MemberServer):
         attached = {self._driver.engine.lessor.lease_of(key) for key in keys}
         return time_travel.deferring_expiry(self._driver, leases | attached)
 
-    def _count_watchers(self, scope: Scope) -> tuple[int, int]:
+    def _watchers(self, scope: Scope) -> list[Watching]:
         self._check_running()
-        watchers = self._faults.watchers(scope)
-        return len(watchers), sum(
-            each.state is WatcherState.SYNCED for each in watchers
-        )
+        return [*self._faults.watchers(scope).values()]
 
-    def _holding_catch_up(self, scope: Scope) -> AbstractAsyncContextManager[None]:
+    def _holding_catch_up(self) -> AbstractAsyncContextManager[None]:
         self._check_running()
-        return self._faults.holding_catch_up(scope)
+        return self._faults.holding_catch_up()
 
-    async def _catch_up_one_revision(self) -> None:
+    async def _catch_up_one_revision(self, scope: Scope) -> None:
         self._check_running()
-        await self._faults.catch_up_one_revision()
+        await self._faults.catch_up_one_revision(scope)
 
     def _failure_times(self) -> dict[tuple[str, str], float]:
         self._check_running()

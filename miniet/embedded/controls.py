@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Literal, cast, overload
 
 from miniet.clock import monotonic
 from miniet.common.keys import to_bytes
-from miniet.embedded.faults.methods import Scope
+from miniet.embedded.faults.methods import Scope, Watching
 from miniet.embedded.faults.results import Failure, HeldCalls, Hold, Recording
 from miniet.embedded.link import Link
 from miniet.embedded.proxy.second_endpoint import SecondEndpoint, proxy
@@ -306,19 +306,17 @@ class Controls(ABC):
         """Delay the expiry of `leases`, and of the leases of `keys`, during a block."""
         return self._link().within("_deferring_expiry", leases, keys)
 
-    def _count_watchers(self, scope: Scope) -> tuple[int, int]:
-        """Return how many watchers of a scope get events, and how many are synced."""
-        return cast("tuple[int, int]", self._link().call("_count_watchers", scope))
+    def _watchers(self, scope: Scope) -> list[Watching]:
+        """Return the watchers in a scope, except those canceled as compacted."""
+        return cast("list[Watching]", self._link().call("_watchers", scope))
 
-    def _holding_catch_up(
-        self, scope: Scope | None = None
-    ) -> AbstractContextManager[None]:
+    def _holding_catch_up(self) -> AbstractContextManager[None]:
         """During a block, withhold past events from watchers that request them."""
-        return self._link().within("_holding_catch_up", scope or Scope())
+        return self._link().within("_holding_catch_up")
 
-    def _catch_up_one_revision(self) -> None:
-        """During `_holding_catch_up`, send its scope's watchers one past revision."""
-        self._link().call("_catch_up_one_revision")
+    def _catch_up_one_revision(self, scope: Scope) -> None:
+        """During `_holding_catch_up`, send a scope's watchers one past revision."""
+        self._link().call("_catch_up_one_revision", scope)
 
     def _failure_times(self) -> dict[tuple[str, str], float]:
         """Return when `failing` or `losing_responses` last failed a call.

@@ -23,7 +23,7 @@ api                         request and response types
     arguments, subjects         what each kind of server can do in a check
     checking, interference      `check_history`, and what may disturb it
     caches, outages             `check_cache`, and the outages that it uses
-    cache_view                  which watchers and calls are the cache's
+    cache_writes                the writes that `check_cache` sends
     search, saved               `miniet check compaction` and its JSON
 """
 

@@ -5,23 +5,16 @@ from types import FunctionType, MethodType
 from typing import Any
 
 
-def check_outage_arguments(
-    server: Any, endpoint: Any, *, reads_keys: bool = False
-) -> None:
-    """Raise `TypeError` unless an outage can use this server and second endpoint.
-
-    Args:
-        reads_keys: the caller also needs a blocking `dump`, which `AsyncServer` lacks.
-    """
-    has_endpoint = has_blocking(endpoint, "drop_connections")
-    would_await = _is_async(getattr(server, "dump", None))
-    is_usable = not would_await or (has_endpoint and not reads_keys)
-    if not (is_usable and has_blocking(server, "statistics")):
+def check_outage_arguments(server: Any, endpoint: Any) -> None:
+    """Raise `TypeError` unless an outage can use this server and second endpoint."""
+    if not (has_blocking(server, "statistics") and has_blocking(server, "dump")):
         raise TypeError(
             "server takes a miniet.Server, even in an async test, or a member of a "
             f"cluster, not {shown(server)}"
         )
-    if not has_endpoint:
+    if not (
+        has_blocking(endpoint, "drop_connections") and hasattr(endpoint, "_lookup_port")
+    ):
         raise TypeError(
             f"endpoint must come from server.second_endpoint(), not be {endpoint!r:.80}"
         )

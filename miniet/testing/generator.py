@@ -4,7 +4,6 @@ Every decision is one call of `choose`, so a history can come from a seed or fro
 Hypothesis. The first option of each decision is the simplest.
 """
 
-import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -48,7 +47,7 @@ _IDLE_KEY = b"0"
 """The idle watcher's key. It sorts before `_KEYS`, so their ranges never contain it."""
 _FROM_KEY = b"\0"
 _SOMETIMES = (False, False, True)
-_TXNS_BEFORE, _TXNS_AFTER = (0, 0, 0, 1, 2, 3, 3, 5), (0, 0, 0, 1, 1, 2)
+_TXNS_BEFORE, _TXNS_AFTER = (0, 0, 1, 2, 3, 4, 5), (0, 0, 1, 2)
 """How many txns `cycle_keys` writes before each compact revision, and after the last.
 
 Two txns close one generation of each key.
@@ -121,15 +120,6 @@ def puts_of(history: Iterable[Request]) -> list[Put]:
     """Return every `Put` in a history, even one in a txn branch that never runs."""
     operations = (each for request in history for each in operations_of(request))
     return [each for each in operations if isinstance(each, Put)]
-
-
-def has_default_data(puts: Sequence[Put]) -> bool:
-    """Return whether puts have only the generator's own keys and values."""
-    keys = {put.key for put in puts}
-    prefixes = {key[:-length] for key in keys for length in (1, 2)} or {b""}
-    return all(re.fullmatch(rb"(v|0+)\d+", put.value) for put in puts) and any(
-        keys <= {prefix + key for key in _KEYS} for prefix in prefixes
-    )
 
 
 def is_large(request: Request) -> bool:
@@ -270,7 +260,8 @@ class Generator:
 
         Return the number of steps. Compactions are left out to fit `steps_max`.
         """
-        self._choose, keys = choose, self._keys
+        self._choose = choose
+        keys = self._keys if choose(16) else self._keys[:1]  # shrinks to plain writes
         plan = [False] * self._pick(_TXNS_AFTER)  # whether to compact at each txn
         for _ in range(compaction_count):
             longer = [False] * self._pick(_TXNS_BEFORE) + [True, *plan]
@@ -280,8 +271,8 @@ class Generator:
         live, revisions = {*keys[2:]}, []
         for is_compacted in plan:
             live ^= {*keys[::3]} if is_compacted else {*keys}
-            writes = (self._new_put(k) if k in live else DeleteRange(k) for k in keys)
-            self._add(Txn(success=tuple(writes)))
+            writes = [self._new_put(k) if k in live else DeleteRange(k) for k in keys]
+            self._add(Txn(success=tuple(writes)) if writes[1:] else writes[0])
             revisions += [self._model.revision] * is_compacted
         for at in revisions:
             self.extend([Compact(at), Range(*self._everything, revision=at)])
@@ -413,9 +404,9 @@ class Generator:
 
     # ---- writes
 
-    def put(self) -> None:
+    def put(self, key_index: int = 0) -> None:
         """Append a plain put."""
-        self._add(self._new_put(self._keys[0]))
+        self._add(self._new_put(self._keys[key_index]))
 
     def _put(self) -> None:
         self._add(self._varied_put(self._pick(self._keys)))

@@ -6,9 +6,13 @@ keys inside its block. To keep the client from resuming its watch, compact there
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from typing import TYPE_CHECKING
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import TYPE_CHECKING, Any, Self
 
 from miniet.clock import monotonic, to_seconds
+from miniet.common.keys import key_text
+from miniet.embedded.faults.methods import Scope, Watching
 from miniet.embedded.processes.process import pause
 from miniet.testing.arguments import check_outage_arguments
 
@@ -23,11 +27,9 @@ BACKOFF_ADVICE = (
     "If the client's reconnect backoff grows with each outage, cap the backoff in this "
     "test, or raise timeout_s."
 )
-_BYPASS_ADVICE = (
-    "stop it from switching to the member list, which has the server's own address"
-)
+OTHERS_ADVICE = "Connect all other watchers to the server's own endpoint."
 _POLL_S_MIN, _POLL_S_MAX = 0.002, 0.05
-_DELIVERY_S = 0.03
+DELIVERY_S = 0.03
 """Time allowed for a response to reach the client, which the server cannot observe."""
 
 
@@ -41,32 +43,14 @@ def cannot_resume(
     watch canceled as compacted. A client that lists the keys after every disconnection
     avoids that cancellation; test such a client with `compacted_before_watch`.
 
-    The outage begins once the server has any watcher, whatever its key or endpoint.
+    The outage begins once a client watches through `endpoint`.
 
     Args:
         timeout_s: the longest time to wait for the client at each step; 10 by default.
     Raises:
         ValueError: no client watches through `endpoint`.
     """
-    check_outage_arguments(server, endpoint)
-    wait_for_watcher(server, endpoint, timeout_s)
-    with _cut_off(server, endpoint, timeout_s):
-        yield
-
-
-@contextmanager
-def _cut_off(
-    server: "Server", endpoint: "SecondEndpoint", timeout_s: float | None
-) -> Iterator[None]:
-    with endpoint.black_hole():
-        count = _watcher_count(server)
-        endpoint.drop_connections()
-        if count and not eventually(lambda: _watcher_count(server) < count, timeout_s):
-            raise ValueError(
-                "the outage reached no client: the watch does not use the second "
-                f"endpoint. Connect the client to {endpoint.endpoint}, and "
-                f"{_BYPASS_ADVICE}"
-            )
+    with Outages.of(server, endpoint, timeout_s).for_all_watchers().cannot_resume():
         yield
 
 
@@ -74,103 +58,159 @@ def _cut_off(
 def compacted_before_watch(
     server: "Server", endpoint: "SecondEndpoint", *, timeout_s: float | None = None
 ) -> Iterator[Callable[[], None]]:
-    """Drop the connections of `endpoint`, and hold the next Watch until the block ends.
+    """Drop the connections of `endpoint`, and hold its Watches until the block ends.
 
-    If you write and compact inside the block, the client's watch is canceled as
-    compacted, even if the client has just listed the keys.
+    The block begins once each watch stream that was dropped has sent a new Watch. If
+    you write and compact inside it, the client's watch is canceled as compacted, even
+    if the client has just listed the keys.
 
     A client that resumes its watch lists the keys only after that cancellation. The
     context manager yields a function that releases the held Watch and holds the next
     one. Call it after a compaction, and you can compact again between the client's list
     and its next Watch.
 
-    The first Watch to arrive is held, whatever its key or endpoint. While any other
-    watcher is active, the block does not wait for that Watch.
-
     Args:
         timeout_s: the longest time to wait for the client at each step; 10 by default.
     Raises:
-        ValueError: no client watches through `endpoint`.
+        ValueError: no client watches through `endpoint`, or only some watched again.
         AssertionError: the client did not watch again.
     """
-
-    held: HeldCalls
-
-    def hold() -> "HeldCalls":
-        return holds.enter_context(server.holding_calls("Watch", times=1))
-
-    def wait(cause: str) -> None:
-        # Wait until the client's Watch call is held, or the client has a synced
-        # watcher. The second case is for a client that starts its watch before it lists
-        # the keys: it may be watching already, and then sends no further Watch.
-        _await_watch(lambda: _is_holding(held) or is_watched(server), cause, timeout_s)
-
-    def hold_next() -> None:
-        nonlocal held
-        previous, held = held, hold()
-        previous.release()
-        wait("a compaction notice")
-
-    with ExitStack() as holds:
-        with cannot_resume(server, endpoint, timeout_s=timeout_s):
-            held = hold()
-        wait("its connection was dropped")
+    outages = Outages.of(server, endpoint, timeout_s).for_all_watchers()
+    with outages.compacted_before_watch() as hold_next:
         yield hold_next
 
 
-@contextmanager
-def cut_after_created(
-    server: "Server",
-    endpoint: "SecondEndpoint",
-    *,
-    timeout_s: float | None = None,
-    in_backlog: bool = False,
-) -> Iterator[None]:
-    """Hold the client's next Watch during the block, then disconnect the client again.
+@dataclass(frozen=True)
+class Outages:
+    """The outages for the watchers in `scope`. Each waits until it has reached them.
 
-    At the second disconnection, the client has received the `created` response, but no
-    event for the block's writes.
-
-    Args:
-        in_backlog: also deliver the first revision of those writes, in a response whose
-            header has the latest revision. etcd splits a backlog like this after 1,000
-            revisions.
+    stream_count: how many watch streams must come back after a disconnection.
     """
-    with ExitStack() as stack:
-        with compacted_before_watch(server, endpoint, timeout_s=timeout_s):
+
+    server: "Server"
+    endpoint: "SecondEndpoint"
+    timeout_s: float
+    scope: Scope
+    stream_count: int = 1
+
+    @classmethod
+    def of(cls, server: Any, endpoint: Any, timeout_s: float | None) -> Self:
+        """Check the arguments; the scope is every watcher of the endpoint."""
+        check_outage_arguments(server, endpoint)
+        return cls(
+            server, endpoint, patience(timeout_s), Scope(endpoint._lookup_port())
+        )
+
+    def within(self, **scope: Any) -> Self:
+        """Return the outages for a narrower scope."""
+        return replace(self, scope=replace(self.scope, **scope))
+
+    def for_all_watchers(self) -> Self:
+        """Wait for a watcher; return outages that wait for each stream now open."""
+        self.wait_for_watcher()
+        streams = {each.stream for each in self.watchers()}
+        return replace(self, stream_count=len(streams) or 1)
+
+    def watchers(self) -> list[Watching]:
+        """Return the watchers in the scope, except those canceled as compacted."""
+        return self.server._watchers(self.scope)
+
+    def is_watching(self) -> bool:
+        """Return whether each expected stream has a synced watcher."""
+        return self._synced_count() >= self.stream_count
+
+    def wait_for_watcher(self) -> None:
+        """Wait until a client is watching; raise `ValueError` on timeout."""
+        if not eventually(self.is_watching, self.timeout_s):
+            keys = self.scope.keys
+            watched = f"a key such as '{key_text(keys[0])}'" if keys else "anything"
+            raise ValueError(
+                f"the outage would reach no client: nothing watched {watched} through "
+                f"the second endpoint within {self.timeout_s:g} s; {self.bypass_advice}"
+            )
+
+    @property
+    def bypass_advice(self) -> str:
+        """What to do if the client does not use the endpoint."""
+        return (
+            f"connect the client to {self.endpoint.endpoint}, and stop it from "
+            "switching to the member list, which has the server's own address"
+        )
+
+    @contextmanager
+    def cannot_resume(self) -> Iterator[None]:
+        """See the function `cannot_resume`."""
+        with self.endpoint.black_hole():
+            self.endpoint.drop_connections()
+            if not eventually(lambda: not self.watchers(), self.timeout_s):
+                raise ValueError("a watcher of the second endpoint survived its outage")
             yield
-            stack.enter_context(server._holding_catch_up())
-        cause = "its connection was dropped"
-        _await_watch(lambda: _watcher_count(server) > 0, cause, timeout_s)
-        if in_backlog:
-            server._catch_up_one_revision()
-        pause(_DELIVERY_S)
-        stack.enter_context(_cut_off(server, endpoint, timeout_s))
 
+    @contextmanager
+    def compacted_before_watch(self) -> Iterator[Callable[[], None]]:
+        """See the function `compacted_before_watch`."""
+        held: HeldCalls
 
-def _await_watch(
-    has_watched: Callable[[], bool], cause: str, timeout_s: float | None
-) -> None:
-    if not eventually(has_watched, timeout_s):
-        raise AssertionError(
-            f"the client did not watch again within {patience(timeout_s):g} s "
-            f"after {cause}. {BACKOFF_ADVICE}"
-        )
+        def hold() -> "HeldCalls":
+            scope: Any = self.scope
+            return holds.enter_context(self.server.holding_calls("Watch", key=scope))
 
+        def is_back(count: int) -> bool:
+            # A client that starts its watch before it lists the keys may be watching
+            # already, and then sends no further Watch.
+            missing = count - self._synced_count()
+            return missing <= 0 or _is_holding(held, missing)
 
-def wait_for_watcher(
-    server: "Server",
-    endpoint: "SecondEndpoint",
-    timeout_s: float | None = None,
-    watched: str = "the server",
-) -> None:
-    """Wait until a client is watching; raise `ValueError` on timeout."""
-    if not eventually(lambda: is_watched(server), timeout_s):
-        raise ValueError(
-            f"the outage would reach no client: nothing watched {watched} within "
-            f"{patience(timeout_s):g} s; start a client that watches through "
-            f"{endpoint.endpoint}, and {_BYPASS_ADVICE}"
-        )
+        def hold_next() -> None:
+            nonlocal held
+            previous, held = held, hold()
+            previous.release()
+            self._await_watch(is_back, "a compaction notice")
+
+        with ExitStack() as holds:
+            with self.cannot_resume():
+                held = hold()
+            self._await_watch(is_back, "its connection was dropped")
+            yield hold_next
+
+    @contextmanager
+    def cut_after_created(self, *, in_backlog: bool = False) -> Iterator[None]:
+        """Hold the client's next Watch during the block, then disconnect it again.
+
+        At the second disconnection, the client has received the `created` response, but
+        no event for the block's writes.
+
+        Args:
+            in_backlog: also deliver the first revision of those writes, in a response
+                whose header has the latest revision. etcd splits a backlog like this
+                after 1,000 revisions.
+        """
+        with ExitStack() as stack:
+            with self.compacted_before_watch():
+                yield
+                stack.enter_context(self.server._holding_catch_up())
+            self._await_watch(
+                lambda count: len(self.watchers()) >= count,
+                "its connection was dropped",
+            )
+            if in_backlog:
+                self.server._catch_up_one_revision(self.scope)
+            pause(DELIVERY_S)
+            stack.enter_context(self.cannot_resume())
+
+    def _synced_count(self) -> int:
+        return len({each.stream for each in self.watchers() if each.is_synced})
+
+    def _await_watch(self, is_back: Callable[[int], bool], cause: str) -> None:
+        if eventually(partial(is_back, self.stream_count), self.timeout_s):
+            return
+        late = f"did not watch again within {self.timeout_s:g} s after {cause}"
+        if self.stream_count > 1 and is_back(1):
+            raise ValueError(
+                f"some of the {self.stream_count} watch streams of the second endpoint "
+                f"{late}, so the outage may have missed your client. {OTHERS_ADVICE}"
+            )
+        raise AssertionError(f"the client {late}. {BACKOFF_ADVICE}")
 
 
 def patience(timeout_s: float | None) -> float:
@@ -189,18 +229,9 @@ def eventually(is_true: Callable[[], bool], timeout_s: float | None = None) -> b
         poll_s = min(2 * poll_s, _POLL_S_MAX)
 
 
-def is_watched(server: "Server") -> bool:
-    """Return whether the server has at least one synced watcher."""
-    return server.statistics().watch.synced_count > 0
-
-
-def _watcher_count(server: "Server") -> int:
-    return server.statistics().watch.watcher_count
-
-
-def _is_holding(held: "HeldCalls") -> bool:
+def _is_holding(held: "HeldCalls", count: int) -> bool:
     try:
-        held.wait(timeout_s=0)
+        held.wait(count, timeout_s=0)
     except TimeoutError:
         return False
     return True

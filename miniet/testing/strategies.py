@@ -4,12 +4,13 @@ from functools import partial
 from typing import Any
 
 from hypothesis import strategies as st
+from hypothesis.errors import InvalidArgument
 
 from miniet.common.keys import to_bytes
-from miniet.testing.api import History, Put
-from miniet.testing.generator import Generator, puts_of
+from miniet.testing.api import History
+from miniet.testing.generator import Generator
 
-_KEYS_MAX, _KEY_DRAWS = 4, 8
+_KEYS_MAX = 4
 _COMPACTIONS_MAX = 4
 
 
@@ -44,8 +45,8 @@ def histories(
             revision. Turn this off if the bugs that such txns trigger hide other bugs.
         all_fields: also use the other fields of the requests, such as sorting, filters,
             `ignore_value`, every kind of comparison, and nested txns.
-        keys: a strategy for keys, to which `prefix` is prepended. A history uses up to
-            four keys.
+        keys: a strategy for keys, to which `prefix` is prepended. A history uses two to
+            four keys. With `keys` or `values`, it begins with three puts.
         values: a strategy for the values. By default, they are `v1`, `v2` and so on.
     """
     for name, given in (("keys", keys), ("values", values)):
@@ -58,14 +59,14 @@ def histories(
         raise ValueError(f"min_steps is above max_steps={max_steps}; raise that too")
     own: dict[str, Any] = {}
     if keys is not None:
-        drawn = (to_bytes(draw(keys)) for _ in range(_KEY_DRAWS))
-        own["keys"] = [*dict.fromkeys(drawn)][:_KEYS_MAX]
+        own["keys"] = _distinct(draw, keys, _KEYS_MAX)
         if not (prefix or all(own["keys"])):
             raise ValueError(
                 "keys drew an empty key, which etcd rejects; set min_size=1"
             )
     if values is not None:
-        own["new_value"] = lambda: to_bytes(draw(values))
+        first = _distinct(draw, values, 2)
+        own["new_value"] = lambda: first.pop(0) if first else to_bytes(draw(values))
     generator = Generator(
         restarts=restarts,
         watchers=watchers,
@@ -75,7 +76,9 @@ def histories(
         **own,
     )
     if own:
-        generator.put()  # `check_cache` needs at least one put that it can repeat
+        # `check_cache` needs two values and two keys, and a cache may reject others.
+        for key_index in 0, 0, -1:
+            generator.put(key_index)
     # Usually end with compactions. Hypothesis shrinks this choice to fewer, or none.
     ending = _choose(draw, 16)
     # Draw the steps as a list, so that Hypothesis can shrink by deleting whole steps.
@@ -85,11 +88,20 @@ def histories(
         left -= generator.cycle_keys(choose, min(ending - 1, _COMPACTIONS_MAX), left)
         generator.discard_a_revision(choose, left)
     generator.finish()
-    # `check_cache` rejects a history whose puts all fail. A plain put cannot fail.
-    plain = {Put(put.key, put.value) for put in puts_of(generator.history)}
-    if generator.is_compacted or (plain and plain.isdisjoint(generator.history)):
+    if generator.is_compacted:
         generator.put()
     return generator.history
+
+
+def _distinct(
+    draw: st.DrawFn, strategy: st.SearchStrategy[str | bytes], count_max: int
+) -> list[bytes]:
+    """Draw at least two different items, or the only one of `st.just`."""
+    items = strategy.map(to_bytes)
+    try:
+        return draw(st.lists(items, min_size=2, max_size=count_max, unique=True))
+    except InvalidArgument:
+        return [draw(items)]
 
 
 @st.composite

@@ -18,6 +18,7 @@ from miniet.embedded.faults.methods import (
     UNREAD_STREAM,
     Scope,
     Selector,
+    Watching,
     calls_of,
     is_call,
     name_of,
@@ -86,7 +87,6 @@ class Faults:
         self._black_hole: BlackHole | None = None
         self._had_black_hole = False  # since the last `clear`
         self._alarms: set[object] = set()
-        self._catch_up_scope = Scope()
         self._clear_count = 0
         self._intercept(LASTING_STREAMS)
 
@@ -206,30 +206,33 @@ class Faults:
         finally:
             self._failures.pop(failure, None)
 
-    def watchers(self, scope: Scope) -> list[Watcher]:
+    def watchers(self, scope: Scope) -> dict[Watcher, Watching]:
         """Return the watchers in a scope, except those canceled as compacted."""
-        return [
-            watcher
+        return {
+            watcher: Watching(
+                (watcher.key, watcher.range_end),
+                id(stream),
+                watcher.state is WatcherState.SYNCED,
+            )
             for stream in self._driver.engine.watch.streams()
             for watcher in stream.watchers()
             if watcher.state is not WatcherState.COMPACTED
             and scope.includes(stream.call, watcher.key, watcher.range_end)
-        ]
+        }
 
     @asynccontextmanager
-    async def holding_catch_up(self, scope: Scope) -> AsyncIterator[None]:
+    async def holding_catch_up(self) -> AsyncIterator[None]:
         """Let watchers start at past revisions, but withhold their past events."""
-        self._catch_up_scope = scope
         self._driver.may_catch_up.clear()
         try:
             yield
         finally:
             self._driver.may_catch_up.set()
 
-    async def catch_up_one_revision(self) -> None:
-        """During `holding_catch_up`, send its scope's watchers one past revision."""
+    async def catch_up_one_revision(self, scope: Scope) -> None:
+        """During `holding_catch_up`, send a scope's watchers one past revision."""
         watch, gate = self._driver.engine.watch, self._driver.may_catch_up
-        awaited = self.watchers(self._catch_up_scope)
+        awaited = self.watchers(scope)
 
         def positions() -> list[int]:
             return [

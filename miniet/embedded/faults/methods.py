@@ -4,7 +4,7 @@ from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from difflib import get_close_matches
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 from miniet.common.keys import prefix_range, to_bytes
 from miniet.embedded.proxy.gate import is_proxied
@@ -28,7 +28,7 @@ LASTING_STREAMS = ("Watch", "LeaseKeepAlive")
 LISTED_CALLS_MAX = 20
 """The most calls that an error lists."""
 
-_Interval = tuple[bytes, bytes]
+Interval = tuple[bytes, bytes]
 """A key and a range end, as in etcd's requests."""
 
 
@@ -58,27 +58,40 @@ def calls_of(calls: Mapping[str, "MethodCalls"], method: str) -> "MethodCalls":
     return methods[method]
 
 
+class Watching(NamedTuple):
+    """A watcher that still gets events; `stream` identifies its watch stream."""
+
+    interval: Interval
+    stream: int
+    is_synced: bool
+
+
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """The watchers and calls that `check_cache` takes for the cache's.
+    """The watchers and calls that an outage of `miniet.testing` is meant for.
 
-    They come through the second endpoint, and their range covers one of `keys`.
-
-    keys: sorted; if there are none, any range counts.
-    lookup_port: that of the endpoint's `ClientGate`; if None, any connection counts.
+    lookup_port: they come through the `ClientGate` that has this lookup port.
+    keys: their range covers one of these sorted keys; if there are none, any counts.
+    interval: they have exactly this range; if None, any counts.
     """
 
+    lookup_port: int
     keys: tuple[bytes, ...] = ()
-    lookup_port: int | None = None
+    interval: Interval | None = None
 
-    def includes(self, call: Any, key: bytes, range_end: bytes) -> bool:
-        """Return whether a range that a call reads or watches is in the scope."""
+    def covers(self, key: bytes, range_end: bytes) -> bool:
+        """Return whether a range is in the scope."""
+        if self.interval is not None:
+            return self.interval == (key or b"\0", range_end)
         first = bisect_left(self.keys, key)
         nearest = self.keys[first : first + 1]
-        covers = any(_overlap((each, b""), (key, range_end)) for each in nearest)
-        return (covers or not self.keys) and (
-            self.lookup_port is None or is_proxied(call.peer, self.lookup_port)
+        return not self.keys or any(
+            _overlap((each, b""), (key, range_end)) for each in nearest
         )
+
+    def includes(self, call: Any, key: bytes, range_end: bytes) -> bool:
+        """Return whether a call that reads or watches a range is in the scope."""
+        return self.covers(key, range_end) and is_proxied(call.peer, self.lookup_port)
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +99,7 @@ class Selector:
     """Selects calls for a fault or a recording; a field that is None matches all."""
 
     method: str | None
-    keys: _Interval | Scope | None
+    keys: Interval | Scope | None
 
     @classmethod
     def of(cls, method: str | None, key: Any, prefix: bool) -> Self:
@@ -140,7 +153,7 @@ def list_calls(latest: Sequence[str], count: int) -> str:
     return "\n  ".join(["These calls arrived:", *earlier, *latest])
 
 
-def _intervals(message: Any) -> Iterator[_Interval]:
+def _intervals(message: Any) -> Iterator[Interval]:
     """Yield a request's key ranges, including all compares and branches of a txn."""
     if message.DESCRIPTOR.file.package in _CONTESTS:
         yield from _contest_intervals(getattr(message, "leader", message))
@@ -154,7 +167,7 @@ def _intervals(message: Any) -> Iterator[_Interval]:
                 yield from _intervals(part)
 
 
-def _contest_intervals(message: Any) -> Iterator[_Interval]:
+def _contest_intervals(message: Any) -> Iterator[Interval]:
     """Yield the name of a lock or election, and its contenders' keys, `NAME/LEASE`."""
     # This request names one contender's key instead of the lock or election.
     if hasattr(message, "key"):
@@ -165,7 +178,7 @@ def _contest_intervals(message: Any) -> Iterator[_Interval]:
         yield prefix_range(message.name + b"/")
 
 
-def _overlap(one: _Interval, other: _Interval) -> bool:
+def _overlap(one: Interval, other: Interval) -> bool:
     first = max(one[0], other[0])
     return all(
         end == b"\0" or first < (end or key + b"\0") for key, end in (one, other)

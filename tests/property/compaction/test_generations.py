@@ -107,11 +107,16 @@ def test_shapes_of_a_key_with_two_closed_generations(at, place, dropped):
     assert shapes == {Shape(2, False, place, dropped)}
 
 
+def places(shapes):
+    """Return each shape's place, and whether it has 0, 1 or more closed generations."""
+    return {(min(shape.closed, 2), shape.place) for shape in shapes}
+
+
 def test_default_histories_reach_every_shape():
-    """A run of 100 examples can miss a few shapes by chance, so there are three."""
+    """Each run of 100 examples reaches every place; all runs reach every shape."""
     possible, runs = {*possible_shapes()}, [*map(shapes_reached, range(3))]
-    assert len(possible) == 58
-    assert max(len(possible - reached) for reached in runs) <= 4
+    assert (len(places(possible)), len(possible)) == (15, 58)
+    assert [*map(places, runs)] == [places(possible)] * 3
     assert set().union(*runs) == possible
 
 

@@ -1,17 +1,19 @@
-"""Caches of the prefix `/app/`, with and without bugs."""
+"""Caches of a prefix, by default `/app/`, with and without bugs."""
 
 import threading
 from contextlib import contextmanager, suppress
 
 from miniet.client import ClientError, EtcdClient
 from miniet.client.watch import watcher_of
+from miniet.common.keys import prefix_range
 
 
 class Resuming(threading.Thread):
     """A correct cache: it resumes its watch, and lists again after a notice."""
 
-    def __init__(self, endpoint):
+    def __init__(self, endpoint, prefix=b"/app/"):
         super().__init__(daemon=True)
+        self.keys = prefix_range(prefix)
         self.client, self.done = EtcdClient(endpoint), threading.Event()
         self.data, self.revision, self.notices, self.stream = {}, 0, 0, None
 
@@ -29,11 +31,11 @@ class Resuming(threading.Thread):
             self.read(stream)
 
     def list(self):
-        return self.client.range("/app/", prefix=True)
+        return self.client.range(*self.keys)
 
     def watch(self, start):
         # Given a key instead, the client would consume the `created` response.
-        create = watcher_of(b"/app/", b"/app0", start_revision=start)
+        create = watcher_of(*self.keys, start_revision=start)
         self.stream = self.client.watch([create])
         return self.stream
 
@@ -47,11 +49,14 @@ class Resuming(threading.Thread):
             if response.created:
                 self.on_created(response.header.revision)
             for event in response.events:
-                if event.type == event.DELETE:
-                    self.data.pop(event.kv.key, None)
-                else:
-                    self.data[event.kv.key] = event.kv.value
+                self.apply(event)
                 self.revision = self.position(response, event)
+
+    def apply(self, event):
+        if event.type == event.DELETE:
+            self.data.pop(event.kv.key, None)
+        else:
+            self.data[event.kv.key] = event.kv.value
 
     def position(self, response, event):
         return event.kv.mod_revision
@@ -97,10 +102,10 @@ class Paginating(Resuming):
     """A correct cache that lists one key at a time, all at one revision."""
 
     def list(self):
-        found = page = self.client.range("/app/", "/app0", limit=1)
+        found = page = self.client.range(*self.keys, limit=1)
         while page.more:
             after, revision = page.kvs[-1].key + b"\0", found.header.revision
-            page = self.client.range(after, "/app0", limit=1, revision=revision)
+            page = self.client.range(after, self.keys[1], limit=1, revision=revision)
             found.kvs.extend(page.kvs)
         return found
 
@@ -249,8 +254,8 @@ FAULTY = [
 
 
 @contextmanager
-def running(kind, endpoint):
-    cache = kind(endpoint)
+def running(kind, endpoint, prefix=b"/app/"):
+    cache = kind(endpoint, prefix)
     cache.start()
     try:
         yield cache

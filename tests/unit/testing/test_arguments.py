@@ -14,7 +14,6 @@ from miniet.testing import (
     check_cache,
     check_history,
     compacted_before_watch,
-    outages,
 )
 from miniet.testing.api import Compact, Grant, OpenWatcher, Put, Restart
 from miniet.testing.embedded_host import EmbeddedHost
@@ -252,21 +251,9 @@ def test_outages_reject_a_server_without_blocking_faults(kind):
             call()
 
 
-def test_outages_accept_an_async_server_with_a_blocking_endpoint(
-    async_server, etcd, monkeypatch
-):
-    monkeypatch.setattr(outages, "PATIENCE_S", 0)
-    check, *blocks = calls_with_outages(async_server, etcd)
-    with pytest.raises(TypeError, match="of type AsyncServer"):
-        check()
-    for enter in blocks:
-        with pytest.raises(ValueError, match="nothing watched"):
-            enter()
-
-
 def test_outages_reject_an_endpoint_that_is_not_a_blocking_second_endpoint(etcd):
     with running("async") as (server, controls):
-        for endpoint in etcd.endpoint, controls.enter(server.second_endpoint()):
+        for endpoint in etcd, etcd.endpoint, controls.enter(server.second_endpoint()):
             for call in calls_with_outages(etcd, endpoint):
                 with pytest.raises(TypeError, match="endpoint must come from"):
                     call()

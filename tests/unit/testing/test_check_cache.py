@@ -8,7 +8,6 @@ from functools import partial
 from itertools import product
 from operator import attrgetter
 from random import Random
-from types import SimpleNamespace
 
 import pytest
 from hypothesis import Phase, given, settings
@@ -27,23 +26,18 @@ from miniet.testing import (
 )
 from miniet.testing.api import Compact, Compare, DeleteRange, Grant, Put, Revoke, Txn
 from miniet.testing.generator import Generator, operations_of, puts_of
+from miniet.testing.outages import Outages
+from miniet.testing.remote import Remote
 from tests.repository.docs.examples import ROOT
 from tests.unit.testing.example_caches import (
     CORRECT,
     FAULTY,
-    AlwaysListsAndWatchesFromNow,
-    IgnoresAnEmptyList,
     KeepsDeletedKeys,
-    KeepsDeletedKeysUnlessEmpty,
     KeepsOldValues,
     Listing,
-    ListsOnlyOnce,
+    Paginating,
     Resuming,
     SkipsCompactedEvents,
-    SkipsIfTheListFails,
-    SkipsOneRevisionAfterANotice,
-    WatchesFromItsNewestKey,
-    WatchesFromNowButResumes,
     WatchingFirst,
     running,
 )
@@ -95,109 +89,8 @@ def test_check_cache_fails_for_a_faulty_cache(etcd, second, kind, monkeypatch):
     assert not crashes  # or it has failed for another reason than its bug
 
 
-def on_any_key(writes):
-    """Draw the writes for a key and a value, with the events that they can cause."""
-    keys = st.sampled_from([b"/app/x", b"/app/y", b"/app/z"])
-    return st.builds(writes, keys, st.sampled_from([b"on", b"off"]))
-
-
-WRITES = {
-    "put": on_any_key(lambda k, v: ([Put(k, v)], {(k, v)})),
-    "txn put": on_any_key(lambda k, v: ([Txn((), (Put(k, v),))], {(k, v)})),
-    "leased put": on_any_key(lambda k, v: ([Grant(1), Put(k, v, 1)], {(k, v)})),
-    "delete": on_any_key(lambda k, v: ([DeleteRange(k)], {(k, None)})),
-    "txn delete": on_any_key(lambda k, v: ([Txn((), (DeleteRange(k),))], {(k, None)})),
-    "revoke": on_any_key(
-        lambda k, v: ([Grant(2), Put(k, v, 2), Revoke(2)], {(k, v), (k, None)})
-    ),
-    "unused branch": on_any_key(lambda k, v: ([Txn((), (), (DeleteRange(k),))], set())),
-    "no effect": st.just(([DeleteRange(b"/app/none"), Grant(3), Revoke(3)], set())),
-}
-SOME_KINDS = st.lists(st.sampled_from([*WRITES]), min_size=1, max_size=3).flatmap(
-    lambda kinds: st.lists(st.one_of(*map(WRITES.get, kinds)), min_size=2, max_size=8)
-)
-
-
-@pytest.mark.extended
-@settings(max_examples=settings().max_examples // 10, phases=[Phase.generate])
-@given(steps=SOME_KINDS)
-def test_cache_receives_no_events_other_than_those_of_the_given_writes(
-    etcd_server, second, steps
-):
-    class Recording(Resuming):
-        def position(self, response, event):
-            is_put = event.type == event.PUT
-            seen.add((event.kv.key, event.kv.value if is_put else None))
-            return super().position(response, event)
-
-        def load(self, found):
-            old = self.data
-            super().load(found)
-            seen.update((key, self.data.get(key)) for key in old | self.data)
-
-    seen, history = set(), [write for writes, _ in steps for write in writes]
-    etcd_server.reset()
-    with running(Recording, second.endpoint) as cache:
-        check_cache(history, etcd_server, second, lambda: cache.data)
-    assert seen <= {event for _, events in steps for event in events}
-
-
 def create(key, value):
     return Txn((Compare(key),), (Put(key, value),))
-
-
-WITHOUT_EFFECT = {
-    "failed txn": create(b"/app/a", b"v9"),
-    "failed txn on a new key": Txn((Compare(b"/app/a"),), (Put(b"/app/c", b"v9"),)),
-    "unused branch": Txn((), (), (Put(b"/app/a", b"v9"),)),
-    "nested txn": Txn((), (create(b"/app/a", b"v9"),)),
-    "missing lease": Put(b"/app/a", b"v9", 7),
-    "missing key": Put(b"/app/c", b"v9", ignore_lease=True),
-}
-
-
-@pytest.fixture
-def backlogs(etcd, monkeypatch):
-    """The server's keys and values at the end of each backlog."""
-    found, send = [], etcd._catch_up_one_revision
-
-    def spy():
-        found.append(etcd.dump("/app/"))
-        send()
-
-    monkeypatch.setattr(etcd, "_catch_up_one_revision", spy)
-    return found
-
-
-@pytest.mark.parametrize("value", ["v1", "custom"])
-@pytest.mark.parametrize("write", WITHOUT_EFFECT.values(), ids=WITHOUT_EFFECT)
-def test_check_cache_ignores_a_no_op_put_when_it_builds_the_watch_backlog(
-    etcd, second, backlogs, write, value
-):
-    def read():
-        assert "v9" not in etcd.dump().values()
-        return cache.data
-
-    history = [create(b"/app/a", value), write, create(b"/app/b", value)]
-    with running(Resuming, second.endpoint) as cache:
-        check_cache(history, etcd, second, read)
-    assert backlogs == [{"/app/a": value, "/app/b": value}]
-
-
-@pytest.mark.parametrize(
-    "history",
-    [
-        [create(b"/app/a", b"v2"), Put(b"/app/b", b"v3"), Put(b"/app/c", b"v4")],
-        [Put(b"/app/a", b"v1"), Put(b"/app/a", b"v2")],
-    ],
-)
-def test_check_cache_considers_preexisting_keys_when_it_builds_the_watch_backlog(
-    etcd, second, backlogs, history
-):
-    etcd.load({"/app/a": "v1"})
-    with running(Resuming, second.endpoint) as cache:
-        check_cache(history, etcd, second, lambda: cache.data)
-    assert backlogs == [etcd.dump("/app/")]
 
 
 def puts(text):
@@ -205,67 +98,40 @@ def puts(text):
 
 
 DELETE_A, DELETE_ALL = DeleteRange("/app/a"), DeleteRange("/app/", "/app0")
-IDLE = [WITHOUT_EFFECT["missing lease"], DeleteRange("/app/none")]
+IDLE = [Put("/app/a", "v9", 7), DeleteRange("/app/none")]
 
-# The caches whose bug cannot show in a history that lacks something.
-NO_SECOND_VALUE = {KeepsOldValues}
-NEVER_EMPTY = {IgnoresAnEmptyList, WatchesFromItsNewestKey}
-NO_DELETE = {KeepsDeletedKeys, KeepsDeletedKeysUnlessEmpty, *NEVER_EMPTY}
-ONLY_NEW_KEYS = NO_DELETE | NO_SECOND_VALUE
-NO_COMPACTED_CHANGE = {SkipsCompactedEvents, ListsOnlyOnce, SkipsIfTheListFails}
-ONE_KEY = {KeepsDeletedKeysUnlessEmpty, *NO_COMPACTED_CHANGE}
-NO_CHANGE_AFTER_A_LIST = {
-    AlwaysListsAndWatchesFromNow,
-    WatchesFromNowButResumes,
-    SkipsOneRevisionAfterANotice,
+HISTORIES = {
+    "manual": [*puts("a=on b=on a=off"), DELETE_ALL],
+    "empty": [],
+    "only a delete": [DELETE_A],
+    "only a failed put": IDLE,
+    "one put": puts("a=on"),
+    "delete": [*puts("a=on b=on"), DELETE_A],
+    "early delete": [*puts("a=on"), DELETE_A, *IDLE, *puts("b=on c=on")],
+    "second value": puts("a=on b=on a=off"),
+    "early second value": puts("x=on x=off y=on"),
+    "generated values": puts("a=v1 b=v2 a=v3"),
+    "four keys": puts("a=on b=on c=on d=on"),
+    "four txns": [*IDLE, *(create(f"/app/{key}", "on") for key in "abacd")],
+    "two keys": puts("x=on x=on y=on"),
+    "one key, second value": puts("a=1 a=2"),
+    "one key, delete": [*puts("a=on"), DELETE_A],
+    "one key, revoke": [Grant(1), Put("/app/x", "on", 1), Revoke(1)],
 }
-
-TABLE = {
-    "manual": ([*puts("a=on b=on a=off"), DELETE_ALL], set()),
-    "delete": ([*puts("a=on b=on"), DELETE_A], NO_SECOND_VALUE | NEVER_EMPTY),
-    "early delete": (
-        [*puts("a=on"), DELETE_A, *IDLE, *puts("b=on c=on")],
-        NO_SECOND_VALUE | {IgnoresAnEmptyList},
-    ),
-    "second value": (puts("a=on b=on a=off"), NO_DELETE),
-    "early second value": (puts("x=on x=off y=on"), NO_DELETE),
-    # The check also writes outside the prefix.
-    "generated values": (puts("a=v1 b=v2 a=v3"), NO_DELETE - {WatchesFromItsNewestKey}),
-    "four keys": (puts("a=on b=on c=on d=on"), ONLY_NEW_KEYS),
-    "four txns": (
-        [*IDLE, *(create(f"/app/{key}", "on") for key in "abacd")],
-        ONLY_NEW_KEYS,
-    ),
-    "two keys": (
-        puts("x=on x=on y=on"),
-        ONLY_NEW_KEYS | NO_COMPACTED_CHANGE | NO_CHANGE_AFTER_A_LIST,
-    ),
-    "one key, second value": (puts("a=1 a=2"), NO_DELETE | ONE_KEY),
-    "one key, delete": (
-        [*puts("a=on"), DELETE_A],
-        NO_SECOND_VALUE | ONE_KEY,
-    ),
-    "one key, revoke": (
-        [Grant(1), Put("/app/x", "on", 1), Revoke(1)],
-        NO_SECOND_VALUE | ONE_KEY,
-    ),
-}
-"""Hand-written histories, each with the faulty caches that pass it.
-
-docs/compaction.md may promise only what this table shows.
-"""
-IN_EVERY_RUN = {*CORRECT, *NO_CHANGE_AFTER_A_LIST, *NEVER_EMPTY, *NO_COMPACTED_CHANGE}
-"""Their cells for the manual's history are not marked `slow`; a cell takes a second."""
+"""Hand-written histories. Most lack a second key, a second value or a delete."""
 
 
-def cells(*, passing):
-    """Yield each history with the caches that pass it, or with those that fail."""
-    for (name, (history, missed)), kind in product(TABLE.items(), CORRECT + FAULTY):
-        if passing == (kind in CORRECT or kind in missed):
-            marks = (
-                () if name == "manual" and kind in IN_EVERY_RUN else pytest.mark.slow
-            )
-            yield pytest.param(history, kind, id=f"{name}-{kind.__name__}", marks=marks)
+def cells(kinds):
+    """Pair each history with each cache; only the empty history's are not `slow`."""
+    return [
+        pytest.param(
+            HISTORIES[name],
+            kind,
+            id=f"{name}-{kind.__name__}",
+            marks=[pytest.mark.slow] * (name != "empty"),
+        )
+        for name, kind in product(HISTORIES, kinds)
+    ]
 
 
 def result_of(history):
@@ -275,37 +141,42 @@ def result_of(history):
     return {pair.key: pair.value for pair in model.pairs(model.revision)}
 
 
-@pytest.mark.parametrize(("history", "kind"), [*cells(passing=True)])
+@pytest.mark.parametrize(("history", "kind"), cells(CORRECT))
 def test_correct_caches_pass_each_sample_history(etcd, second, history, kind):
     with running(kind, second.endpoint) as cache:
         check_cache(history, etcd, second, lambda: cache.data)
-    assert etcd.dump(b"/app/") == result_of(history)
+    assert etcd.dump(b"") == result_of(history)
 
 
-@pytest.mark.parametrize(("history", "kind"), [*cells(passing=False)])
-def test_check_cache_detects_each_faulty_cache_with_its_sample_history(
+@pytest.mark.parametrize(("history", "kind"), cells(FAULTY))
+def test_faulty_caches_fail_each_sample_history(
     etcd, second, history, kind, monkeypatch
 ):
     assert_fails(etcd, second, history, kind, monkeypatch)
 
 
+def be_impatient(monkeypatch):
+    """Shorten the wait for a cache's data. The outages keep the longer timeout."""
+    monkeypatch.setattr(
+        caches, "eventually", lambda is_true, _: outages.eventually(is_true, 1)
+    )
+
+
 def assert_fails(etcd, second, history, kind, monkeypatch):
     crashes = []
     monkeypatch.setattr(threading, "excepthook", crashes.append)
-    # These caches need milliseconds. Only the outages keep the longer timeout.
-    monkeypatch.setattr(
-        caches, "eventually", lambda is_true, _: outages.eventually(is_true, 0.5)
-    )
-    with running(kind, second.endpoint) as cache:
-        outages.wait_for_watcher(etcd, second)
-        with pytest.raises(AssertionError, match="The last steps"):
-            check_cache(history, etcd, second, lambda: cache.data, timeout_s=3)
+    be_impatient(monkeypatch)
+    with (
+        running(kind, second.endpoint) as cache,
+        pytest.raises(AssertionError, match="The last steps"),
+    ):
+        check_cache(history, etcd, second, lambda: cache.data, timeout_s=3)
     assert not crashes
 
 
 def test_sample_histories_include_the_example_from_the_manual():
     [source] = re.findall(r"`(\[Put.*\])`", (ROOT / "docs/compaction.md").read_text())
-    assert TABLE["manual"] == (eval(source), set())
+    assert HISTORIES["manual"] == eval(source)
 
 
 @pytest.mark.parametrize(
@@ -350,7 +221,7 @@ def test_check_cache_leaves_each_key_with_the_lease_that_the_history_gave_it(
     assert [*map(fields, stored)] == [*map(fields, model.pairs(model.revision))]
 
 
-@pytest.mark.parametrize("during", ["_repeat_changes", "_compact_away"])
+@pytest.mark.parametrize("during", ["_check_watcher", "_compact_away"])
 def test_key_whose_lease_expires_during_the_check_stays_deleted(
     etcd, second, monkeypatch, during
 ):
@@ -372,7 +243,7 @@ SHORT_LEASE = [Grant(1, 2), *leased("a=on b=on a=off", 1), Revoke(1)]
 @pytest.fixture
 def _hurried(etcd, monkeypatch):
     """Let a short lease's TTL pass after every write."""
-    send = caches.Remote.send
+    send = Remote.send
 
     def send_and_advance(remote, request):
         outcome = send(remote, request)
@@ -380,7 +251,7 @@ def _hurried(etcd, monkeypatch):
             etcd.advance(10)
         return outcome
 
-    monkeypatch.setattr(caches.Remote, "send", send_and_advance)
+    monkeypatch.setattr(Remote, "send", send_and_advance)
 
 
 def slow_except(quick, kinds):
@@ -390,15 +261,12 @@ def slow_except(quick, kinds):
 @pytest.mark.usefixtures("_hurried")
 @pytest.mark.parametrize("kind", slow_except(KeepsOldValues, FAULTY))
 def test_short_lease_does_not_mask_a_cache_bug(etcd, second, kind, monkeypatch):
-    history = SHORT_LEASE if kind in NO_DELETE else SHORT_LEASE[:-1]
-    assert_fails(etcd, second, history, kind, monkeypatch)
+    assert_fails(etcd, second, SHORT_LEASE[:-1], kind, monkeypatch)
 
 
 @pytest.mark.usefixtures("_hurried")
 @pytest.mark.parametrize("kind", slow_except(Resuming, CORRECT))
-def test_lease_expiry_is_deferred_only_for_keys_that_the_history_writes(
-    etcd, second, kind
-):
+def test_leases_of_all_keys_expire_in_the_last_outage(etcd, second, kind):
     def read():
         seen.append(etcd.dump())
         return cache.data
@@ -409,7 +277,12 @@ def test_lease_expiry_is_deferred_only_for_keys_that_the_history_writes(
     with running(kind, second.endpoint) as cache:
         check_cache(history, etcd, second, read)
         assert cache.data == etcd.dump() == {}
-    assert {"/app/a": "off", "/app/b": "on", "/app/old": "off"} in seen
+    assert {
+        "/app/a": "off",
+        "/app/b": "on",
+        "/app/old": "off",
+        "/app/other": "on",
+    } in seen
 
 
 @pytest.mark.usefixtures("_hurried")
@@ -455,66 +328,105 @@ def test_leases_can_still_expire_after_check_cache_fails(etcd, second):
     assert etcd.statistics().lease.lease_count == 0
 
 
-@pytest.mark.parametrize(
-    ("first", "reason"),
-    [
-        (Put("/app/a", "on", 7), "there is no such lease"),
-        (Put("/app/a", "v1", ignore_lease=True), "no value or lease to be kept"),
-        (Txn((), (), (Put("/app/a", "on"),)), "a branch that did not run"),
-        (Txn((), (Txn((), (Put("/app/a", "on", 7),)),)), "there is no such lease"),
-    ],
-)
-def test_history_whose_puts_all_fail_is_rejected(etcd, second, first, reason):
-    history = [DELETE_A, first, Put("/app/b", ignore_value=True), DELETE_ALL]
+def test_check_cache_raises_if_one_of_its_own_writes_fails(etcd, second):
     with (
-        running(Resuming, second.endpoint),
-        pytest.raises(ValueError, match=f"^no put .* first was .*/app/a.*{reason}"),
+        running(Resuming, second.endpoint) as cache,
+        etcd.failing("Put", "INTERNAL"),
+        pytest.raises(ValueError, match=r"^Put.*, which the check added, failed"),
     ):
-        check_cache(history, etcd, second, dict)
-    assert etcd.dump("/app/") == {}
+        check_cache([], etcd, second, lambda: cache.data)
 
 
-@pytest.mark.parametrize(
-    "last", [Put("/app/a", "on"), Txn((), (Txn((), (Put("/app/a", "on"),)),))]
-)
-def test_one_successful_put_is_enough_even_if_it_changes_no_value(etcd, second, last):
-    etcd.load({"/app/a": "on"})
-    with running(Resuming, second.endpoint) as cache:
-        check_cache([*IDLE, last], etcd, second, lambda: cache.data)
-    assert cache.data == {b"/app/a": b"on"}
-
-
-@settings(max_examples=200)
-@given(histories(max_steps=2, all_fields=True))
-def test_generated_history_never_has_only_puts_that_fail(history):
-    model = Model()
-    for request in history:
-        model.apply(request)
-    assert model.revision > 1 or not puts_of(history)
-
-
-def test_check_cache_raises_if_etcd_rejects_one_of_its_own_writes(etcd, second):
-    check = caches._Check([], etcd, second, dict, timeout_s=1)
-    with pytest.raises(ValueError, match=r"refused Put.*no such lease"):
-        check._add(Put("/app/a", "on", 7))
-    with etcd.failing("Put", "INTERNAL"), pytest.raises(ValueError, match="refused"):
-        check._add(Put("/app/a", "on"))
-
-
-@pytest.mark.parametrize("outage", ["_reconnect", "_compacted_before_watch"])
+@pytest.mark.parametrize("history", [[], puts("a=on")])
 def test_timeout_error_mentions_backoff_when_the_client_does_not_retry(
-    etcd, second, outage
+    etcd, second, history
 ):
     class BacksOff(Resuming):
         def on_disconnection(self):
             self.done.wait()
 
     with running(BacksOff, second.endpoint) as cache:
-        outages.wait_for_watcher(etcd, second)
-        check = caches._Check([], etcd, second, lambda: cache.data, timeout_s=1)
-        check._random.choice = lambda options: options[0]  # a plain reconnection
+        Outages.of(etcd, second, None).wait_for_watcher()
         with pytest.raises(AssertionError, match=r"backoff .* raise timeout_s"):
-            getattr(check, outage)()
+            check_cache(history, etcd, second, lambda: cache.data, timeout_s=1)
+
+
+def test_stored_keys_keep_their_values_and_leases(etcd, second):
+    lease = etcd.client().grant(600)
+    etcd.load({"/app/leased": "on"}, lease=lease)
+    etcd.load({f"/app/{number}": "on" for number in range(300)})
+    before = etcd.dump()
+    with running(Paginating, second.endpoint) as cache:
+        check_cache([], etcd, second, lambda: cache.data)
+    assert etcd.dump() == before
+    assert etcd.client().range("/app/leased").kvs[0].lease == lease
+
+
+def parsing(cache):
+    """Return the `read` of a cache that knows two keys, whose values have a port."""
+
+    def read():
+        data = cache.data.copy()
+        assert {*data} <= {b"/app/a", b"/app/b"}
+        return {k: json.dumps({"port": json.loads(v)["port"]}) for k, v in data.items()}
+
+    return read
+
+
+@pytest.mark.parametrize(
+    ("keys", "ports", "supplied"),
+    [("ab", "11", r"/app/a', value=b'1'"), ("aa", "12", "/app/a1")],
+)
+def test_cache_that_rejects_a_supplied_write_is_refused(
+    etcd, second, keys, ports, supplied
+):
+    history = [
+        Put(f"/app/{key}", f'{{"port": {port}}}')
+        for key, port in zip(keys, ports, strict=True)
+    ]
+    with (
+        running(Resuming, second.endpoint) as cache,
+        pytest.raises(ValueError, match=f"did not follow Put.*{supplied}.* two keys"),
+    ):
+        check_cache(history, etcd, second, parsing(cache))
+
+
+@settings(max_examples=5, phases=[Phase.generate])
+@given(
+    histories(prefix="/app/", keys=st.sampled_from("ab"), values=VALUES, max_steps=2)
+)
+def test_generated_history_has_all_that_a_parsing_cache_needs(
+    etcd_server, second, history
+):
+    etcd_server.reset()
+    with running(Resuming, second.endpoint) as cache:
+        check_cache(history, etcd_server, second, parsing(cache))
+
+
+@given(histories(keys=st.just("a"), values=st.just("on")))
+def test_histories_accepts_a_single_key_and_value(history):
+    assert {(put.key, put.value) for put in puts_of(history)} == {(b"a", b"on")}
+
+
+@pytest.mark.parametrize("kind", [Resuming, SkipsCompactedEvents, KeepsOldValues])
+@pytest.mark.parametrize("keys", [(b"/app/a", b""), (b"\0", b"\0"), (b"", b"\0")])
+def test_cache_of_one_key_or_of_all_keys_is_checked(
+    etcd, second, kind, keys, monkeypatch
+):
+    class Cache(kind):
+        def list(self):
+            return self.client.range(self.keys[0] or b"\0", self.keys[1] or None)
+
+        def run(self):
+            self.keys = keys
+            super().run()
+
+    if kind is not Resuming:
+        assert_fails(etcd, second, [], Cache, monkeypatch)
+        return
+    with running(Cache, second.endpoint) as cache:
+        check_cache(puts("a=on"), etcd, second, lambda: cache.data)
+    assert etcd.dump() == {"/app/a": "on"}
 
 
 def test_history_accepts_str_keys_and_values(etcd, second):
@@ -558,7 +470,7 @@ def test_outage_during_check_history_causes_a_compaction_notice(
     history = [*[Put(b"/app/a")] * 3, Compact(4)]
     with running(kind, second.endpoint) as cache:
         check_history(history, etcd, outage=partial(outage, etcd, second))
-        assert outages.eventually(lambda: outages.is_watched(etcd))
+        Outages.of(etcd, second, None).wait_for_watcher()
     assert cache.notices == notices
 
 
@@ -567,10 +479,10 @@ def test_failure_message_shows_the_differing_keys_and_the_last_requests(
 ):
     monkeypatch.setattr(caches, "eventually", lambda is_true, _: is_true())
     with running(Resuming, second.endpoint), pytest.raises(AssertionError) as error:
-        check_cache([], etcd, second, lambda: {"/app/gone": "old"})
+        check_cache(puts("a=on"), etcd, second, lambda: {"/app/gone": "old"})
     assert "/app/gone is 'old' in the cache, but missing in etcd" in str(error.value)
     assert "\nThe last steps:\n    " in str(error.value)
-    assert "\n    Put(key=b'-')  # revision 2; added to the" in str(error.value)
+    assert "\n    Put(key=b'/app/a', value=b'on')  # revision 2\n" in str(error.value)
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -583,17 +495,6 @@ def test_check_cache_does_not_compact_during_its_first_simulated_outage(
         pytest.raises(AssertionError, match="nothing was compacted meanwhile"),
     ):
         check_cache(history_of(seed), etcd, second, lambda: {"/app/gone": "old"})
-
-
-def test_check_cache_accepts_a_custom_proxy_object_as_its_endpoint(etcd, second):
-    proxy = SimpleNamespace(
-        endpoint=second.endpoint,
-        black_hole=second.black_hole,
-        drop_connections=second.drop_connections,
-    )
-    with running(Resuming, second.endpoint) as cache:
-        check_cache([], etcd, proxy, lambda: cache.data)
-    assert cache.notices >= 2
 
 
 def test_invalid_argument_error_names_the_argument(etcd, second):
@@ -610,7 +511,7 @@ def test_outage_can_disconnect_a_new_watcher_before_its_first_event(etcd, second
 
     seen = []
     with running(Recording, second.endpoint) as cache:
-        with outages.cut_after_created(etcd, second):
+        with Outages.of(etcd, second, None).for_all_watchers().cut_after_created():
             etcd.load({"/app/a": "1"})
         assert outages.eventually(lambda: cache.data == {b"/app/a": b"1"})
     assert seen
@@ -628,13 +529,17 @@ def test_outage_can_disconnect_a_watcher_after_one_revision_of_its_backlog(
     seen = []
     send = etcd._catch_up_one_revision
 
-    def deliver():
-        send()
+    def deliver(scope):
+        send(scope)
         assert outages.eventually(lambda: seen)
 
     monkeypatch.setattr(etcd, "_catch_up_one_revision", deliver)
     with running(Recording, second.endpoint) as cache:
-        with outages.cut_after_created(etcd, second, in_backlog=True):
+        with (
+            Outages.of(etcd, second, None)
+            .for_all_watchers()
+            .cut_after_created(in_backlog=True)
+        ):
             etcd.load({"/app/a": "1", "/app/b": "2", "/app/c": "3"})
         assert outages.eventually(lambda: cache.revision == 4)
     assert seen == [(1, 4), (2, 4), (2, 4)]
@@ -649,17 +554,12 @@ def test_generated_puts_use_the_given_keys_and_values(options):
     @settings(max_examples=15)
     @given(histories(prefix="/app/", watchers=True, min_steps=0, **options))
     def check(history):
-        sent = [*history, *caches._fillers(history)]
-        for each in (each for request in sent for each in operations_of(request)):
+        for each in (each for request in history for each in operations_of(request)):
             if isinstance(each, Put):
                 assert each.key.startswith(b"/app/" + b"n" * ("keys" in options))
                 assert "values" not in options or json.loads(each.value)["port"]
 
     check()
-
-
-def test_filler_puts_added_by_check_cache_are_outside_the_watched_prefix():
-    assert caches._fillers(history_of(0)) == [Put(b"-")]
 
 
 @pytest.mark.parametrize(

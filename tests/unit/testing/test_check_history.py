@@ -190,14 +190,14 @@ def test_final_requests_added_by_the_generator_count_towards_max_steps(
 ):
     monkeypatch.setattr(Generator, "step", lambda generator, choose: generator.put())
     monkeypatch.setattr(Generator, "_check_boundary", lambda generator: None)
-    # The closing put is not a step. These are the two conditions that append it.
     monkeypatch.setattr(Generator, "is_compacted", False)
-    monkeypatch.setattr("miniet.testing.strategies.puts_of", lambda history: [])
     counts = set()
 
     @given(histories(min_steps=0, max_steps=max_steps))
     def record(history):
-        counts.add(sum(isinstance(each, Put | Txn | Compact) for each in history))
+        counts.add(
+            sum(isinstance(each, Put | DeleteRange | Txn | Compact) for each in history)
+        )
 
     record()
     assert max(counts) == max_steps

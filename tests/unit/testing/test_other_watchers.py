@@ -10,20 +10,28 @@ from miniet.client import ClientError, EtcdClient
 from miniet.client.watch import watcher_of
 from miniet.common.keys import prefix_range
 from miniet.embedded.faults.methods import Scope
-from miniet.testing import check_cache, outages
+from miniet.testing import cannot_resume, check_cache, compacted_before_watch, outages
+from tests.support.served import wait_until
 from tests.unit.testing.example_caches import (
     CORRECT,
     FAULTY,
+    AlwaysListsAndWatchesFromNow,
     IgnoresNotices,
+    Listing,
     ResumesFromTheHeader,
     Resuming,
     SkipsIfTheListFails,
     WatchesFromNowAfterAList,
     running,
 )
-from tests.unit.testing.test_check_cache import TABLE, assert_fails, result_of
+from tests.unit.testing.test_check_cache import (
+    HISTORIES,
+    assert_fails,
+    be_impatient,
+    result_of,
+)
 
-HISTORY, _ = TABLE["manual"]
+HISTORY = HISTORIES["manual"]
 APP = prefix_range(b"/app/")
 OTHER_RANGES = [(b"/leader", b""), prefix_range(b"/config/"), (b"/app/leader", b"")]
 ROUTES = ["same stream", "same client", "same endpoint", "other endpoint", "direct"]
@@ -102,6 +110,10 @@ def with_bystanders(kind, etcd, second, stack, seed):
             self.stream.watcher_count = 1
             return self.stream
 
+        def apply(self, event):
+            if event.kv.key.startswith(b"/app/"):  # not the other watchers' events
+                super().apply(event)
+
     return Accompanied
 
 
@@ -146,7 +158,7 @@ def test_correct_cache_passes(etcd, second, kind, run):
         kind = with_bystanders(kind, etcd, second, stack, f"{kind.__name__} {run}")
         with running(kind, second.endpoint) as cache:
             check_cache(HISTORY, etcd, second, lambda: cache.data)
-    assert etcd.dump(b"/app/") == result_of(HISTORY)
+    assert etcd.dump(b"") == result_of(HISTORY)
 
 
 def test_cache_is_recognized_by_a_server_in_a_child_process(etcd_factory, monkeypatch):
@@ -173,9 +185,9 @@ def test_error_for_a_missing_cache_does_not_depend_on_other_watchers(etcd, secon
 
     alone = message()
     with etcd.client().watch("/app/", prefix=True), second.client().watch("/leader"):
-        assert outages.is_watched(etcd)
+        assert etcd.statistics().watch.synced_count == 2
         assert message() == alone
-    assert "such as '/app/a', through the second endpoint" in alone
+    assert "such as '/app/a' through the second endpoint" in alone
 
 
 @pytest.mark.parametrize(
@@ -195,4 +207,140 @@ def test_error_for_a_missing_cache_does_not_depend_on_other_watchers(etcd, secon
 def test_scope_includes_the_ranges_that_cover_one_of_its_keys(
     key, range_end, is_included
 ):
-    assert Scope((b"b", b"d")).includes(None, key, range_end) == is_included
+    assert Scope(0, (b"b", b"d")).covers(key, range_end) == is_included
+
+
+# ---- the outages as `with` blocks, and the other faults
+
+
+class Late(Listing):
+    """A correct cache that reconnects long after every bystander."""
+
+    def on_disconnection(self):
+        super().on_disconnection()
+        self.done.wait(0.2)
+
+
+@pytest.mark.parametrize("way", ["direct", "same endpoint"])
+@pytest.mark.parametrize("keys", [APP, OTHER_RANGES[0]])
+@pytest.mark.parametrize(
+    ("outage", "kind"), [(cannot_resume, Resuming), (compacted_before_watch, Late)]
+)
+def test_outage_causes_a_compaction_notice_beside_a_bystander(
+    etcd, second, way, keys, outage, kind
+):
+    with (
+        EtcdClient((etcd if way == "direct" else second).endpoint) as client,
+        watching(client, keys, "from now"),
+        running(kind, second.endpoint) as cache,
+    ):
+        wait_until(lambda: etcd.statistics().watch.synced_count == 2, "both watch")
+        with outage(etcd, second):
+            etcd.load({"/app/a": "1", "/app/b": "2", "/app/c": "3"})
+            etcd.compact()
+        wait_until(lambda: len(cache.data) == 3, "the cache has caught up")
+    assert cache.notices == 1
+
+
+def test_outage_waits_for_the_endpoints_watcher_and_not_for_a_bystander(etcd, second):
+    with (
+        etcd.client().watch("/app/", prefix=True),
+        pytest.raises(ValueError, match="nothing watched anything through the second"),
+        cannot_resume(etcd, second, timeout_s=0.1),
+    ):
+        pass
+
+
+@pytest.mark.parametrize(
+    ("way", "error", "text"),
+    [
+        ("direct", AssertionError, "the client did not watch again"),
+        ("same endpoint", ValueError, "some of the 2 watch streams"),
+    ],
+)
+def test_outage_fails_if_only_a_bystander_watches_again(etcd, second, way, error, text):
+    with (
+        EtcdClient((etcd if way == "direct" else second).endpoint) as client,
+        watching(client, APP, "from now"),
+        second.client().watch("/app/", prefix=True),
+    ):
+        wait_until(lambda: etcd.statistics().watch.synced_count == 2, "both watch")
+        with (
+            pytest.raises(error, match=text),
+            compacted_before_watch(etcd, second, timeout_s=2),
+        ):
+            pass
+
+
+@pytest.mark.parametrize("fault", ["unreachable", "black_hole"])
+def test_fault_of_the_second_endpoint_spares_a_bystander(etcd, second, fault):
+    with (
+        etcd.client().watch("/app/a") as events,
+        running(Resuming, second.endpoint) as cache,
+    ):
+        wait_until(lambda: etcd.statistics().watch.synced_count == 2, "both watch")
+        with getattr(second, fault)():
+            etcd.load({"/app/a": "1"})
+            assert next(events).value == b"1"
+            assert not outages.eventually(lambda: cache.data, 0.1)
+        wait_until(lambda: cache.data, "the cache has caught up")
+
+
+@pytest.mark.parametrize("fault", ["failing", "holding_calls"])
+def test_fault_of_one_keys_watch_spares_a_bystander(etcd, second, fault):
+    with (
+        getattr(etcd, fault)("Watch", key="/app/a"),
+        running(Resuming, second.endpoint) as cache,
+        etcd.client().watch("/leader") as events,
+    ):
+        wait_until(lambda: cache.revision, "the cache has listed its keys")
+        etcd.load({"/app/a": "1", "/leader": "2"})
+        assert next(events).value == b"2"
+        assert not outages.eventually(lambda: cache.data, 0.1)
+
+
+@pytest.mark.parametrize("fault", ["drop_connections", "cancel_watches", "restart"])
+def test_fault_of_the_server_reaches_every_watcher(etcd, second, fault):
+    with etcd.client().watch("a") as direct, second.client().watch("b") as proxied:
+        getattr(etcd, fault)()
+        for events in direct, proxied:
+            with pytest.raises(ClientError):
+                next(events)
+
+
+def test_watcher_that_never_returns_does_not_fail_a_correct_cache(etcd, second):
+    with (
+        second.client().watch("/app/a"),
+        second.client().watch("/leader"),
+        running(Resuming, second.endpoint) as cache,
+    ):
+        check_cache(HISTORY, etcd, second, lambda: cache.data)
+    assert etcd.dump() == {}
+
+
+def test_faulty_cache_fails_beside_a_faster_watcher_of_its_own_range(
+    etcd, second, monkeypatch
+):
+    class Faulty(Late, AlwaysListsAndWatchesFromNow):
+        pass
+
+    with running(Resuming, second.endpoint):
+        assert_fails(etcd, second, [], Faulty, monkeypatch)
+
+
+def test_two_watchers_of_one_range_on_one_stream_are_refused(etcd, second, monkeypatch):
+    class Twice(Resuming):
+        def watch(self, start):
+            self.stream = self.client.watch(
+                [watcher_of(*APP, start_revision=start)] * 2
+            )
+            return self.stream
+
+    be_impatient(monkeypatch)
+    with (
+        running(Twice, second.endpoint) as cache,
+        pytest.raises(
+            ValueError, match=r"one stream has several watchers of \['/app/'"
+        ),
+    ):
+        check_cache([], etcd, second, lambda: cache.data)
