@@ -10,7 +10,6 @@ import time as _time
 from collections.abc import Callable
 from datetime import timedelta
 from functools import partial
-from math import inf
 from numbers import Real
 from typing import Protocol
 
@@ -123,7 +122,7 @@ def to_seconds(seconds: object, name: str = "seconds") -> float:
         seconds = seconds.total_seconds()
     if not isinstance(seconds, Real):
         raise TypeError(f"{name} must be a number, not {seconds!r}")
-    if not 0 <= float(seconds) < inf:
+    if seconds < 0 or not seconds <= sys.float_info.max:  # the latter also for NaN
         raise ValueError(f"{name} must be finite and at least 0, not {seconds}")
     return float(seconds)
 
@@ -134,6 +133,6 @@ def to_jump(seconds: object, advanced_s: float) -> float:
     if advanced_s + jump_s > ADVANCED_S_MAX:
         raise ValueError(
             f"cannot advance the clock by {jump_s:g} s: it has already moved by "
-            f"{advanced_s:g} s, and the limit is {ADVANCED_S_MAX:g} s in total"
+            f"{advanced_s:g} s, and the limit is {ADVANCED_S_MAX:g} s between resets"
         )
     return jump_s

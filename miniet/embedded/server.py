@@ -203,14 +203,14 @@ class Server(Controls):
     def _stop(self) -> None:
         # Skip the lock unless the server is running: a forked child may have inherited
         # it in the locked state.
-        is_open = self._has_started and (run := self._run) and run.is_open
-        with self._restarting if is_open else nullcontext():
+        run = self._run or self._stopping
+        with self._restarting if run and run.is_open else nullcontext():
             run = self._stopping = self._run or self._stopping
             self._run, self._has_started = None, False
-        if run is not None:
-            run.close()
-        self._stopping = None
-        _running.discard(self)
+            if run is not None:
+                run.close()
+            self._stopping = None
+            _running.discard(self)
 
     def client(
         self, user: str | None = None, password: str | None = None
@@ -287,7 +287,7 @@ class Server(Controls):
             link = self._link()
             try:
                 link.call(name)
-            except BaseException:
+            except Exception:
                 if not (link.is_open and link.call("is_up")):
                     self.stop()
                 raise

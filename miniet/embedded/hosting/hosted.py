@@ -104,7 +104,9 @@ class HostedServer(AsyncServer):
             self._values.clear()
 
     def is_up(self) -> bool:
-        return self.is_running
+        """Return whether the member runs, or an earlier call is still starting it."""
+        is_starting = any(name in _STARTING for name, _ in self._running.values())
+        return self.is_running or is_starting
 
     def is_tracing(self) -> bool:
         """Return whether tracemalloc is on in the server's process."""

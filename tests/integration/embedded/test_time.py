@@ -170,7 +170,9 @@ def test_jump_past_the_limit_is_rejected_before_the_clock_moves(mode):
     def check_lease():
         client.put("key", "value", lease=client.lease(60))
         for seconds in 1e18, 1e300, ADVANCED_S_MAX / 2:
-            with pytest.raises(ValueError, match=r"the limit is 1e\+11 s in total"):
+            with pytest.raises(
+                ValueError, match=r"the limit is 1e\+11 s between resets"
+            ):
                 etcd.advance(seconds)
         etcd.advance(59.5)
         assert client.get("key") == b"value"
