@@ -20,6 +20,7 @@ from miniet.testing.api import (
     TxnAnswer,
 )
 from miniet.testing.embedded_host import EmbeddedHost
+from miniet.testing.generator import puts_of
 from miniet.testing.model import in_range
 from miniet.testing.remote import Remote
 from miniet.testing.responses import describe
@@ -47,6 +48,7 @@ class Writes:
         self._remote = Remote(EmbeddedHost(server))
         self.unsent = deque(each for each in history if isinstance(each, _WRITES))
         self.known = dict.fromkeys(Put(*pair) for pair in self.data().items())
+        self._values = [put.value for put in puts_of(history) if not put.ignore_value]
         self.has_deleted = False
         self.scratch: set[bytes] = set()
         self.watched: list[Interval] = []
@@ -70,8 +72,8 @@ class Writes:
     def samples(self, interval: Interval) -> list[Put]:
         """Return two puts of one key in a range, then a put of another key if one fits.
 
-        The first two have different values. Keys and values are `known` ones if
-        possible; otherwise, they end in `1` or `2`.
+        The first two have different values. Keys and values come from `known` or the
+        history if possible; otherwise, they end in `1` or `2`.
         """
         inside = Counter(p.key for p in self.known if in_range(p.key, *interval))
         keys = [key for key, _ in inside.most_common(2)]
@@ -83,7 +85,9 @@ class Writes:
             nearest = sorted(
                 self.known, key=lambda p: (p.key != key, p.key not in inside)
             )
-            values = dict.fromkeys([*(put.value for put in nearest), b"1", b"2"])
+            values = dict.fromkeys(
+                [*(p.value for p in nearest), *self._values, b"1", b"2"]
+            )
             puts += [Put(key, value) for value in [*values][:count]]
         return puts
 
@@ -98,16 +102,17 @@ class Writes:
             changed = sorted(after.items() - before.items())
             self.known |= dict.fromkeys(Put(*pair) for pair in changed)
 
-    def add(self, write: Put | DeleteRange) -> None:
-        """Send a write that is not in the history; raise `ValueError` if it fails."""
-        outcome = self._remote.send(write)
-        if isinstance(outcome, Reason | str):
-            raise ValueError(
-                f"{write!r:.200}, which the check added, failed "
-                f"({describe(outcome)[0]}); during check_cache, nothing else may "
-                "revoke the history's leases, delete its keys or make writes fail"
-            )
-        self._note(write, "; added to the history")
+    def add(self, *writes: Put | DeleteRange) -> None:
+        """Send writes that are not in the history; raise `ValueError` if one fails."""
+        for write in writes:
+            outcome = self._remote.send(write)
+            if isinstance(outcome, Reason | str):
+                raise ValueError(
+                    f"{write!r:.200}, which the check added, failed "
+                    f"({describe(outcome)[0]}); during check_cache, nothing else may "
+                    "revoke the history's leases, delete its keys or make writes fail"
+                )
+            self._note(write, "; added to the history")
 
     def restore(self, puts: Collection[Put]) -> None:
         """Put back what `stored_in` has returned."""
@@ -147,8 +152,7 @@ class Writes:
                 if put.key in stored:
                     self.add(Put(put.key, stored[put.key], ignore_lease=True))
                 else:
-                    self.add(put)
-                    self.add(DeleteRange(put.key))
+                    self.add(put, DeleteRange(put.key))
         return newest
 
     def _note(self, write: Request, note: str = "") -> None:

@@ -71,10 +71,11 @@ def check_cache(
     each step, the client must be watching, and the cache must match the server.
 
     Then each of the cache's watchers goes through every kind of outage, with a change
-    in its own range. Compactions hide a new key, an update, a deletion and the deletion
-    of the last key from it. So a pass means the same for every history. These changes
-    use two keys and two values of the history. If it has fewer, the check supplies
-    keys and values that end in `1` or `2`.
+    in its own range. Compactions hide from it a new key, an update, a deletion, a key
+    that is created again, a swap of two keys, and the deletion of the last key. These
+    changes use two keys and two values of the history. If it has fewer, the check
+    supplies keys and values that end in `1` or `2`. To advance the revision, it puts
+    the key `-`, unless a client watches that.
 
     A watcher is the cache's if it comes through `endpoint`, and its range contains a
     key that is stored at the start, put by the history, or returned by `read`. To find
@@ -170,8 +171,7 @@ class _Check:
             self._check_watchers()
             if self._server.statistics().lease.attached_key_count:
                 self._compact_away(expire)
-        for key in sorted(self._writes.scratch):
-            self._writes.add(DeleteRange(key))
+        self._writes.add(*map(DeleteRange, sorted(self._writes.scratch)))
 
     def _play_history(self) -> None:
         """Send the history's writes during and between outages of random kinds."""
@@ -231,9 +231,10 @@ class _Check:
             if is_known:
                 raise
             raise ValueError(
-                f"the cache did not follow {write!r:.200}, which the check supplied. "
-                f"If it need not, give the history two keys in {_range_text(interval)}"
-                ", a second value for one of them, and a delete"
+                f"the cache did not follow {write!r:.200}, which the history lacks and "
+                f"the check supplied: {error!r:.200}. Either the cache has a bug, or "
+                f"the history needs two keys in {_range_text(interval)}, a second "
+                "value for one of them, and a delete"
             ) from error
 
     # ---- the outages that every watcher of the cache goes through
@@ -269,26 +270,23 @@ class _Check:
         self._outages = self._endpoint.within(keys=(old.key,))
         with self._compared():
             pass
-        self._follow_supplied([DeleteRange(*interval), *others, old], interval)
+        delete, empty = DeleteRange(old.key), DeleteRange(*interval)
+        self._follow_supplied([empty, *others, old], interval)
         # Write nothing during this outage. If the cache wrongly drops a key when it
         # reconnects, an event for that key would hide the bug.
         self._reconnect(lambda: None)
-        self._follow_supplied([new, DeleteRange(old.key), old], interval)
+        self._follow_supplied([new, empty, *others, old], interval)
         if self._aim_at(interval):
-            outages: list[Callable[[_Write], None]] = [
-                partial(self._cut_in_backlog, (*others, old)[0]),
-                self._cut_after_created,
-                self._write_before_watch,
-                self._write_after_list,
-                self._compact_after_list,
-                *[self._compact_away] * 3,
-            ]
-            changes: Iterator[Put | DeleteRange] = cycle(
-                [new, DeleteRange(old.key), old]
-            )
-            for outage in outages:
-                outage(partial(writes.add, next(changes)))
-        self._compact_away(partial(writes.add, DeleteRange(*interval)))
+            self._cut_in_backlog((*others, old)[0], partial(writes.add, new))
+            self._cut_after_created(partial(writes.add, delete))
+            self._write_before_watch(partial(writes.add, old))
+            self._write_after_list(partial(writes.add, new))
+            self._compact_after_list(partial(writes.add, delete))
+            swap = [*(DeleteRange(each.key) for each in others), old]
+            # Hide a new key, its replacement, an update, a deletion and a key swap.
+            for changes in [old], [delete, new], [old], [delete], swap:
+                self._compact_away(partial(writes.add, *changes))
+        self._compact_away(partial(writes.add, empty))
         if kept:
             self._compact_away(partial(writes.restore, kept))
 

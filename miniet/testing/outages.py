@@ -43,7 +43,8 @@ def cannot_resume(
     watch canceled as compacted. A client that lists the keys after every disconnection
     avoids that cancellation; test such a client with `compacted_before_watch`.
 
-    The outage begins once a client watches through `endpoint`.
+    The outage begins once a client watches through `endpoint`. A compaction keeps the
+    events of the compact revision, so write at least twice before it.
 
     Args:
         timeout_s: the longest time to wait for the client at each step; 10 by default.

@@ -152,6 +152,36 @@ class IgnoresAnEmptyList(Resuming):
         return listed or self.data
 
 
+class KeepsDeletedKeysUnlessFewer(Resuming):
+    def merged(self, listed):
+        return listed if len(listed) < len(self.data) else self.data | listed
+
+
+class KeepsValuesOfTheSameVersion(Resuming):
+    """It misses a key that was deleted and created again."""
+
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self.versions = {}
+
+    def apply(self, event):
+        super().apply(event)
+        self.versions[event.kv.key] = event.kv.version
+
+    def load(self, found):
+        old, versions = self.data, {kv.key: kv.version for kv in found.kvs}
+        super().load(found)
+        for key, _ in versions.items() & self.versions.items():
+            self.data[key] = old[key]
+        self.versions = versions
+
+
+class AppliesOneEventPerRevision(Resuming):
+    def apply(self, event):
+        if event.kv.mod_revision > self.revision:
+            super().apply(event)
+
+
 class WatchesFromNowAfterAList(Resuming):
     def load(self, found):
         super().load(found)
@@ -239,6 +269,9 @@ FAULTY = [
     KeepsDeletedKeysUnlessEmpty,
     KeepsOldValues,
     IgnoresAnEmptyList,
+    KeepsDeletedKeysUnlessFewer,
+    KeepsValuesOfTheSameVersion,
+    AppliesOneEventPerRevision,
     WatchesFromNowAfterAList,
     AlwaysListsAndWatchesFromNow,
     WatchesFromNowButResumes,

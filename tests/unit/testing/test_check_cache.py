@@ -32,6 +32,7 @@ from tests.repository.docs.examples import ROOT
 from tests.unit.testing.example_caches import (
     CORRECT,
     FAULTY,
+    AppliesOneEventPerRevision,
     KeepsDeletedKeys,
     KeepsOldValues,
     Listing,
@@ -162,13 +163,19 @@ def be_impatient(monkeypatch):
     )
 
 
+def errors_for(kind):
+    """A cache that misses a supplied write even without an outage is refused."""
+    needs_no_outage = issubclass(kind, AppliesOneEventPerRevision)
+    return (AssertionError, ValueError) if needs_no_outage else AssertionError
+
+
 def assert_fails(etcd, second, history, kind, monkeypatch):
     crashes = []
     monkeypatch.setattr(threading, "excepthook", crashes.append)
     be_impatient(monkeypatch)
     with (
         running(kind, second.endpoint) as cache,
-        pytest.raises(AssertionError, match="The last steps"),
+        pytest.raises(errors_for(kind), match="The last steps"),
     ):
         check_cache(history, etcd, second, lambda: cache.data, timeout_s=3)
     assert not crashes

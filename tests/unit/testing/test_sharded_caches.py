@@ -10,7 +10,13 @@ import pytest
 from miniet.testing import check_cache
 from miniet.testing.api import DeleteRange
 from tests.support.served import wait_until
-from tests.unit.testing.example_caches import CORRECT, FAULTY, Resuming, running
+from tests.unit.testing.example_caches import (
+    CORRECT,
+    FAULTY,
+    Resuming,
+    SkipsCompactedEvents,
+    running,
+)
 from tests.unit.testing.test_check_cache import be_impatient, puts, result_of
 
 HISTORIES = {
@@ -73,6 +79,20 @@ def test_one_faulty_shard_fails(etcd, second, history, kind, monkeypatch):
         pytest.raises((AssertionError, ValueError), match=r"last steps"),
     ):
         check_cache(history, etcd, second, read, timeout_s=3)
+
+
+def test_untouched_shard_that_skips_invalid_values_is_checked(
+    etcd, second, monkeypatch
+):
+    def valid():
+        return {key: value for key, value in read().items() if value in (b"on", b"off")}
+
+    be_impatient(monkeypatch)
+    with (
+        sharded(etcd, SkipsCompactedEvents, second.endpoint, second.endpoint) as read,
+        pytest.raises(AssertionError, match="/app/b/1 is"),
+    ):
+        check_cache(puts("a/1=on a/1=off"), etcd, second, valid)
 
 
 def test_shard_that_bypasses_the_second_endpoint_is_refused(etcd, second):
