@@ -176,7 +176,7 @@ def _run(etcd: Server, program: list[str], environment: dict[str, str]) -> int:
     _report(f"tracing {etcd.url} until Ctrl-C")
     while etcd.is_running:
         time.sleep(foreground.POLL_S)
-    return 0
+    return 2  # the server has failed
 
 
 def _config(flags: Sequence[str], *, has_program: bool) -> Config:

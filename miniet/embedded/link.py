@@ -1,5 +1,7 @@
 """`Link`: the interface through which the blocking API calls a running server."""
 
+import _thread
+import sys
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -8,6 +10,7 @@ from itertools import count
 from threading import get_ident
 from typing import Any
 
+from miniet.errors import MinietError
 from miniet.server.errors import NotRunningError
 
 _numbers = count()
@@ -77,8 +80,10 @@ class Link(ABC):
             if self.is_open:
                 self._exit(block, has_failed=False)
         except GeneratorExit:
-            # Do not call the server: the garbage collector may be closing this
-            # abandoned block on the server's own thread.
+            # The block was abandoned, as when Ctrl-C arrives inside `contextlib`. The
+            # garbage collector may be closing it on any thread, with any lock held.
+            if self.is_open and not sys.is_finalizing():
+                _thread.start_new_thread(self._exit_abandoned, (block,))
             raise
         except BaseException:
             # Ctrl-C may have interrupted the entry or the exit. The server ignores this
@@ -96,6 +101,10 @@ class Link(ABC):
     def value_of(self, block: int) -> Any:
         """Return the `as` value of an open block; call this at most once per block."""
         return self.call("read_block", block)
+
+    def _exit_abandoned(self, block: int) -> None:
+        with suppress(MinietError, OSError):  # the server may have stopped
+            self._exit(block, has_failed=True)
 
     def _exit(self, block: int, *, has_failed: bool) -> None:
         self.call("exit_block", block, has_failed, False)

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 import miniet
+from miniet.client import ClientError
 from miniet.embedded.cluster.ports import free_ports, release_ports
 from miniet.embedded.cluster.real_etcd import RealEtcd
 from tests.integration.embedded.modes import REAL, started
@@ -99,6 +100,19 @@ def test_interrupted_block_ends(shared, block):
     for _ in interruptions(entering(block, shared)):
         assert_serves(shared)
         assert not shared._recordings
+
+
+def test_fault_ends_if_ctrl_c_skips_the_exit_of_its_block(shared):
+    def is_serving():
+        with suppress(ClientError):
+            return shared.client().put("key")
+
+    block = shared.failing("Put")
+    block.__enter__()
+    assert not is_serving()
+    del block
+    wait_until(is_serving, "the fault has ended")
+    shared.delete("key")
 
 
 @pytest.mark.traced
