@@ -205,7 +205,12 @@ class _Check:
                 continue
             self._probed.add(interval)
             own, probe = self._own_intervals(), writes.samples(interval)[0]
-            if interval in own or any(in_range(probe.key, *each) for each in own):
+            # The cache would show a key in its own range, whoever else watches it. But
+            # a range that contains a shard may be another client's.
+            inner = [
+                a for a in own if not any(in_range(b[0], *a) for b in {*own} - {a})
+            ]
+            if interval in own or any(in_range(probe.key, *each) for each in inner):
                 continue
             writes.scratch.add(probe.key)
             with self._supplying(probe, interval):
@@ -252,8 +257,8 @@ class _Check:
             )
         done: list[Interval] = []
         while left := [each for each in self._own_intervals() if each not in done]:
-            self._check_watcher(left[0])
-            done.append(left[0])
+            done.append(max(left))  # before any range that contains it
+            self._check_watcher(done[-1])
         for key in sorted(self._shown & {put.key for put in self._puts}):
             if not any(in_range(key, *each) for each in done):
                 raise ValueError(
@@ -266,26 +271,27 @@ class _Check:
         writes = self._writes
         old, new, *others = writes.samples(interval)
         kept = [p for p in writes.stored_in(interval) if p.key not in writes.scratch]
-        writes.scratch = {k for k in writes.scratch if not in_range(k, *interval)}
         self._outages = self._endpoint.within(keys=(old.key,))
         with self._compared():
             pass
+        writes.scratch = {k for k in writes.scratch if not in_range(k, *interval)}
         delete, empty = DeleteRange(old.key), DeleteRange(*interval)
         self._follow_supplied([empty, *others, old], interval)
         # Write nothing during this outage. If the cache wrongly drops a key when it
         # reconnects, an event for that key would hide the bug.
         self._reconnect(lambda: None)
-        self._follow_supplied([new, empty, *others, old], interval)
+        self._follow_supplied([new, empty, *others], interval)
+        swap = [*(DeleteRange(each.key) for each in others), old]
+        # Hide a new key, its replacement, an update, a deletion and a key swap.
+        for changes in [old], [delete, new], [old], [delete], swap:
+            self._compact_away(partial(writes.add, *changes))
+        self._follow_supplied([new], interval)
         if self._aim_at(interval):
-            self._cut_in_backlog((*others, old)[0], partial(writes.add, new))
+            self._cut_in_backlog((*others, new)[0], partial(writes.add, old))
             self._cut_after_created(partial(writes.add, delete))
-            self._write_before_watch(partial(writes.add, old))
-            self._write_after_list(partial(writes.add, new))
-            self._compact_after_list(partial(writes.add, delete))
-            swap = [*(DeleteRange(each.key) for each in others), old]
-            # Hide a new key, its replacement, an update, a deletion and a key swap.
-            for changes in [old], [delete, new], [old], [delete], swap:
-                self._compact_away(partial(writes.add, *changes))
+            self._write_before_watch(partial(writes.add, new))
+            self._write_after_list(partial(writes.add, old))
+            self._compact_after_list(partial(writes.add, new))
         self._compact_away(partial(writes.add, empty))
         if kept:
             self._compact_away(partial(writes.restore, kept))

@@ -7,7 +7,7 @@ Hypothesis. The first option of each decision is the simplest.
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from itertools import permutations
+from itertools import cycle, permutations
 from random import Random
 from typing import Any
 
@@ -269,9 +269,12 @@ class Generator:
         if not any(plan):
             return 0
         live, revisions = {*keys[2:]}, []
+        # Reuse the caller's values: so many new ones would exceed Hypothesis's limits.
+        values = cycle([each.value for each in puts_of(self.history)])
+        put = (lambda key: Put(key, next(values))) if self._new_value else self._new_put
         for is_compacted in plan:
             live ^= {*keys[::3]} if is_compacted else {*keys}
-            writes = [self._new_put(k) if k in live else DeleteRange(k) for k in keys]
+            writes = [put(k) if k in live else DeleteRange(k) for k in keys]
             self._add(Txn(success=tuple(writes)) if writes[1:] else writes[0])
             revisions += [self._model.revision] * is_compacted
         for at in revisions:

@@ -318,6 +318,19 @@ def test_watcher_that_never_returns_does_not_fail_a_correct_cache(etcd, second):
     assert etcd.dump() == {}
 
 
+@pytest.mark.parametrize("history", [[], HISTORY])
+@pytest.mark.parametrize("style", ["from now", "from the start"])
+def test_correct_cache_passes_beside_a_watcher_of_a_wider_range(
+    etcd, second, style, history
+):
+    with (
+        watching(second.client(), prefix_range(b"/"), style),
+        running(Resuming, second.endpoint) as cache,
+    ):
+        check_cache(history, etcd, second, lambda: cache.data)
+    assert etcd.dump() == {}
+
+
 def test_faulty_cache_fails_beside_a_faster_watcher_of_its_own_range(
     etcd, second, monkeypatch
 ):

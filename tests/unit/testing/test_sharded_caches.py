@@ -95,6 +95,16 @@ def test_untouched_shard_that_skips_invalid_values_is_checked(
         check_cache(puts("a/1=on a/1=off"), etcd, second, valid)
 
 
+def test_watcher_of_a_wider_range_does_not_hide_a_shard(etcd, second, monkeypatch):
+    be_impatient(monkeypatch)
+    with (
+        sharded(etcd, SkipsCompactedEvents, second.endpoint, second.endpoint) as read,
+        running(Resuming, second.endpoint, b"/"),
+        pytest.raises(AssertionError, match="/app/b/1 is"),
+    ):
+        check_cache(puts("a/1=on"), etcd, second, read)
+
+
 def test_shard_that_bypasses_the_second_endpoint_is_refused(etcd, second):
     with (
         sharded(etcd, Resuming, second.endpoint, etcd.endpoint) as read,
