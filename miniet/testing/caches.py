@@ -31,11 +31,7 @@ from miniet.common.callbacks import check_function, check_result
 from miniet.common.keys import key_text, to_bytes
 from miniet.embedded.faults.methods import Interval
 from miniet.embedded.processes.process import pause
-from miniet.testing.api import (
-    DeleteRange,
-    History,
-    Put,
-)
+from miniet.testing.api import DeleteRange, History, Put
 from miniet.testing.cache_writes import Writes
 from miniet.testing.generator import puts_of
 from miniet.testing.model import in_range
@@ -292,7 +288,8 @@ class _Check:
             self._write_before_watch(partial(writes.add, new))
             self._write_after_list(partial(writes.add, old))
             self._compact_after_list(partial(writes.add, new))
-        self._compact_away(partial(writes.add, empty))
+        with self._failing_list():
+            self._compact_away(partial(writes.add, empty), "; one Range fails")
         if kept:
             self._compact_away(partial(writes.restore, kept))
 
@@ -367,19 +364,17 @@ class _Check:
         def write_and_compact() -> None:
             self._compact_writes(write)
             self._steps.append("the next Range fails")
-            scope: Any = self._outages.within(interval=None).scope
-            times = self._outages.stream_count
-            faults.enter_context(self._server.failing("Range", key=scope, times=times))
+            faults.enter_context(self._failing_list())
 
         with ExitStack() as faults:
             self._write_after_list(write_and_compact)
 
-    def _compact_away(self, write: _Write) -> None:
+    def _compact_away(self, write: _Write, note: str = "") -> None:
         with self._compared():
             self._steps.append("cannot_resume: the client is cut off")
             with self._outages.cannot_resume():
                 self._compact_writes(write)
-            self._steps.append("it can reconnect")
+            self._steps.append(f"it can reconnect{note}")
 
     def _compact_writes(self, write: _Write) -> None:
         writes = self._writes
@@ -393,6 +388,12 @@ class _Check:
 
     def _compact(self, revision: int) -> None:
         self._steps.append(f"Compact(revision={self._server.compact(revision)})")
+
+    def _failing_list(self) -> AbstractContextManager[object]:
+        scope: Any = self._outages.within(interval=None).scope
+        return self._server.failing(
+            "Range", key=scope, times=self._outages.stream_count
+        )
 
     @contextmanager
     def _reconnection(
