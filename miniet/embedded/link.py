@@ -17,6 +17,7 @@ _numbers = count()
 """Identifies calls and blocks. The caller chooses the number, so that it can still
 name a call whose reply it never got."""
 _END_CALL_S = 10.0
+"""How long an interrupted caller waits for the server to end its call."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -15,8 +15,8 @@ The check disconnects the cache's client in four ways, and writes keys meanwhile
 - A backlog: the connection drops between two responses of a backlog, which etcd splits
   every 1,000 revisions. This catches a cache that resumes from a header's revision.
 
-The history's writes go into random outages. A pass does not rest on those: it needs
-every step of `_Check._check_watcher`, for each of the cache's watchers.
+The history's writes are sent during randomly chosen outages. Then each of the cache's
+watchers goes through the fixed list of outages in `_Check._check_watcher`.
 """
 
 import asyncio
@@ -192,7 +192,11 @@ class _Check:
     # ---- which watchers are the cache's
 
     def _find_watchers(self) -> None:
-        """Note the endpoint's watchers, and put a key for each that is undecided."""
+        """Record the ranges that are watched through the endpoint.
+
+        Put one key into each new range that is not known to be the cache's. If `read`
+        ever returns that key, the range is the cache's.
+        """
         writes = self._writes
         intervals = sorted({each.interval for each in self._endpoint.watchers()})
         writes.watched += [each for each in intervals if each not in writes.watched]
@@ -201,8 +205,8 @@ class _Check:
                 continue
             self._probed.add(interval)
             own, probe = self._own_intervals(), writes.samples(interval)[0]
-            # The cache would show a key in its own range, whoever else watches it. But
-            # a range that contains a shard may be another client's.
+            # A key inside one of the cache's ranges proves nothing about this watcher.
+            # Only the innermost ranges count: a wider one may be another client's.
             inner = [
                 a for a in own if not any(in_range(b[0], *a) for b in {*own} - {a})
             ]
@@ -222,7 +226,11 @@ class _Check:
     def _supplying(
         self, write: Put | DeleteRange, interval: Interval
     ) -> Iterator[None]:
-        """Send a write; in a block, blame a failure on it if the history lacks it."""
+        """Send a write, and run a block that checks whether the cache has followed it.
+
+        If the history has no such write, a correct cache may reject it. The block's
+        error then becomes a `ValueError`.
+        """
         writes = self._writes
         is_known = write in writes.known if type(write) is Put else writes.has_deleted
         writes.add(write)
@@ -304,9 +312,10 @@ class _Check:
                 self._writes.known[change] = None
 
     def _aim_at(self, interval: Interval) -> bool:
-        """Aim the outages at the watchers of exactly this range, if the cache has any.
+        """Limit the next outages to the watchers of exactly this range.
 
-        It has none if it has just followed the range's changes through another watcher.
+        Return False if that range is no longer watched, but an overlapping one is. The
+        cache has just followed a change, so it does not need the missing watcher.
         """
         covering = {each.interval for each in self._outages.watchers()}
         if covering and interval not in covering:

@@ -254,9 +254,10 @@ class Generator:
     ) -> int:
         """Create and delete the keys repeatedly, then compact among their generations.
 
-        Each txn creates half of the keys and deletes the others. At a revision that is
-        compacted later, two keys are written as in the previous txn instead. So each
-        compaction meets a creation, a tombstone, an update and an earlier tombstone.
+        Each txn creates the missing keys and deletes the live ones. At a revision that
+        is compacted later, only the first and the fourth key do so; the other two are
+        updated or stay deleted. So each compaction meets a creation, a tombstone, an
+        update and an earlier tombstone.
 
         Return the number of steps. Compactions are left out to fit `steps_max`.
         """

@@ -28,7 +28,7 @@ class ThreadLink(HostedLink, ServerLink):
         self._loop = NEW_EVENT_LOOP()
         self._stop_asked = asyncio.Event()
         self._errors: list[BaseException] = []  # for `close` to raise once
-        self._running: Future[None] = Future()  # `close` may cancel the thread's run
+        self._running: Future[None] = Future()  # canceled if `close` comes first
         # Keeps calls from being submitted after the loop stops; they would never
         # return.
         self._submitting = threading.RLock()
