@@ -20,7 +20,8 @@ second. The number is a power of two, so that advancing by whole seconds causes 
 floating-point rounding error."""
 ADVANCED_S_MAX = 1e11
 """How far a `MovableClock` may be advanced in total between resets: about 3,000 years.
-A float holds that time to 15 microseconds, and the date stays before the year 9999."""
+The clock's value is a float, which is still precise to 15 microseconds at this limit.
+Far beyond it, adding a lease's TTL would no longer change the value."""
 
 monotonic: Callable[[], float]
 """`time.monotonic`, unaffected by patches."""

@@ -14,8 +14,8 @@ from miniet.errors import MinietError
 from miniet.server.errors import NotRunningError
 
 _numbers = count()
-"""Identifies calls and blocks. The caller chooses the number, so that it can still
-name a call whose reply it never got."""
+"""Unique numbers for calls and `with` blocks. The caller assigns them, so that after
+Ctrl-C it can tell the server which one to end, even without having had a reply."""
 _END_CALL_S = 10.0
 """How long an interrupted caller waits for the server to end its call."""
 
@@ -87,8 +87,8 @@ class Link(ABC):
                 _thread.start_new_thread(self._exit_abandoned, (block,))
             raise
         except BaseException:
-            # Ctrl-C may have interrupted the entry or the exit. The server ignores this
-            # call unless the block is open.
+            # Ctrl-C may have interrupted the entry or the exit, so always send an exit.
+            # The server ignores the exit of a block that is not open.
             if self.is_open:
                 self._exit(block, has_failed=True)
             raise
@@ -112,7 +112,7 @@ class Link(ABC):
 
 
 class HostedLink(Link):
-    """A link to a `HostedServer`, which owns each call once it has received it."""
+    """A link to a `HostedServer`. After Ctrl-C, it asks the server to end the call."""
 
     def call(self, name: str, /, *arguments: Any, **keywords: Any) -> Any:
         number = next(_numbers)

@@ -116,7 +116,10 @@ class MemberServer:
         return self._is_serving and not self._has_failed()
 
     def _has_failed(self) -> bool:
-        """Return whether the member has stopped by itself; any thread may call this."""
+        """Return whether a fatal error or a removal has stopped the member.
+
+        Unlike most methods, this one is safe to call from another thread.
+        """
         return self._is_serving and self.failed.done()
 
     @property

@@ -131,9 +131,10 @@ class Writes:
     def advance_to(self, revision: int, avoided: Collection[bytes] = ()) -> int:
         """Write until the server has reached `revision`; return its revision then.
 
-        If possible, put a key that no client watches, as another application would.
-        Otherwise, put a key's current value again, or put and delete a missing key.
-        Keys in `avoided` are the last choice.
+        Usually this puts `UNUSED_KEY`, as another application would. If a client
+        watches that key, write a `known` key without changing the data instead: put its
+        current value again, or put and delete it if it is not stored. Keys in `avoided`
+        are the last choice.
         """
         is_watched = any(in_range(UNUSED_KEY, *each) for each in self.watched)
         while (newest := self.revision()) < revision:

@@ -170,7 +170,7 @@ class _Check:
         self._writes.add(*map(DeleteRange, sorted(self._writes.scratch)))
 
     def _play_history(self) -> None:
-        """Send the history's writes during and between outages of random kinds."""
+        """Send the history's writes, some while the cache's client is disconnected."""
         outages = [
             self._reconnect,
             self._cut_after_created,

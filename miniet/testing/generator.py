@@ -50,7 +50,7 @@ _SOMETIMES = (False, False, True)
 _TXNS_BEFORE, _TXNS_AFTER = (0, 0, 1, 2, 3, 4, 5), (0, 0, 1, 2)
 """How many txns `cycle_keys` writes before each compact revision, and after the last.
 
-Two txns close one generation of each key.
+One txn creates a key and the next deletes it, so two txns make one closed generation.
 """
 _CROWD = 48
 """How many identical watchers to open so that three writes fill their stream's queue of

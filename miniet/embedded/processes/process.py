@@ -94,7 +94,8 @@ class Process:
         """Whether the process exists, even if it is paused."""
         if self._popen.returncode is not None:
             return False
-        # Do not rely on `poll`: once Ctrl-C has interrupted it, it always returns None.
+        # Ask the kernel, because Ctrl-C inside `Popen.poll` can leave its lock held,
+        # and it then reports the process as running forever.
         with suppress(ChildProcessError):  # as in a forked copy of this program
             if not os.waitid(os.P_PID, self.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT):
                 return True
