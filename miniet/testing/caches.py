@@ -21,7 +21,9 @@ watchers goes through the fixed list of outages in `_Check._check_watcher`.
 
 import asyncio
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from dataclasses import replace
 from functools import partial
 from itertools import chain, cycle
 from random import Random
@@ -45,11 +47,16 @@ from miniet.testing.outages import (
 from miniet.testing.validation import normalized
 
 if TYPE_CHECKING:
+    from miniet.embedded.faults.results import Recording
     from miniet.embedded.proxy.second_endpoint import SecondEndpoint
     from miniet.embedded.server import Server
 
 _Write = Callable[[], None]
 """A function that writes during an outage. A faulty cache misses these writes."""
+_NOT_WATCHING = (
+    "the client is not watching: it has no watcher, or each new one starts at a "
+    f"compacted revision. {BACKOFF_ADVICE}"
+)
 
 
 def check_cache(
@@ -92,7 +99,8 @@ def check_cache(
         read: returns the cache's keys and values as etcd stores them, as `bytes` or
             `str`. If the cache has crashed, `read` should raise the cache's exception,
             which the check propagates.
-        timeout_s: how long the cache may take to reconnect or catch up; 10 by default.
+        timeout_s: how long the cache may take to reconnect, or to correct its next key;
+            10 by default.
     Raises:
         AssertionError: the cache is wrong; the message lists the preceding steps.
         TypeError, ValueError: a request is invalid, as for `check_history`.
@@ -285,12 +293,20 @@ class _Check:
         # reconnects, an event for that key would hide the bug.
         self._reconnect(lambda: None)
         self._follow_supplied([new, empty, *others], interval)
-        swap = [*(DeleteRange(each.key) for each in others), old]
+        replaced = [DeleteRange(each.key) for each in others]
         # Hide a new key, its replacement, an update, a deletion and a key swap.
-        for changes in [old], [delete, new], [old], [delete], swap:
+        for changes in [old], [delete, new], [old], [delete]:
             self._compact_away(partial(writes.add, *changes))
-        self._follow_supplied([new], interval)
-        if self._aim_at(interval):
+        with self._server.recording("Watch", key=old.key) as watches:
+            self._compact_away(partial(writes.add, *replaced, old))
+            # Count the streams now. After an event, a client may replace its watcher.
+            pause(DELIVERY_S)
+            stream_count = self._outages.within(interval=interval).synced_count()
+            self._write_in_silence(new)
+        # The cache has followed `new` with one of the recorded Watches. If none of them
+        # can serve this range, the range was watched only by another client.
+        if interval in self._served_intervals(watches):
+            self._aim_at(interval, max(stream_count, 1))
             self._cut_in_backlog((*others, new)[0], partial(writes.add, old))
             self._cut_after_created(partial(writes.add, delete))
             self._write_before_watch(partial(writes.add, new))
@@ -311,16 +327,19 @@ class _Check:
             if isinstance(change, Put):
                 self._writes.known[change] = None
 
-    def _aim_at(self, interval: Interval) -> bool:
-        """Limit the next outages to the watchers of exactly this range.
+    def _served_intervals(self, watches: "Recording") -> set[Interval]:
+        """Return the ranges of the Watches that start at no compacted revision."""
+        oldest = self._server.statistics().store.compact_revision
+        return {
+            (create.key or b"\0", create.range_end)
+            for create in (each.request.create_request for each in watches)
+            if not 0 < create.start_revision < oldest
+        }
 
-        Return False if that range is no longer watched, but an overlapping one is. The
-        cache has just followed a change, so it does not need the missing watcher.
-        """
-        covering = {each.interval for each in self._outages.watchers()}
-        if covering and interval not in covering:
-            return False
-        self._outages = self._outages.within(interval=interval).for_all_watchers()
+    def _aim_at(self, interval: Interval, stream_count: int) -> None:
+        """Limit the next outages to the watchers of exactly this range."""
+        aimed = self._outages.within(interval=interval)
+        self._outages = replace(aimed, stream_count=stream_count)
 
         def has_own_streams() -> bool:
             watchers = self._outages.watchers()
@@ -331,7 +350,23 @@ class _Check:
                 f"one stream has several watchers of {_range_text(interval)}, so the "
                 f"check cannot tell which is the cache's. {OTHERS_ADVICE}"
             )
-        return True
+
+    def _write_in_silence(self, put: Put) -> None:
+        """Verify that the cache gets its changes only through the endpoint."""
+        endpoint = self._endpoint.endpoint
+        # `read` may wait for the silent endpoint, so it runs on another thread.
+        with self._compared(), ThreadPoolExecutor(1) as pool, endpoint.black_hole():
+            self._writes.add(put)
+            pause(DELIVERY_S)
+            cached = {}
+            with suppress(Exception):  # the comparison calls `read` again
+                cached = pool.submit(self._cached).result(DELIVERY_S)
+            if cached.get(put.key) == put.value:
+                raise ValueError(
+                    f"the cache got a change of {_text(put.key)} while the second "
+                    "endpoint was silent, so no outage affects it; "
+                    f"{self._endpoint.bypass_advice}"
+                )
 
     def _reconnect(self, write: _Write) -> None:
         with self._reconnection(self._outages.cannot_resume()):
@@ -437,9 +472,18 @@ class _Check:
             self._compare()
 
     def _compare(self) -> None:
-        if not eventually(lambda: not self._faults(), self._outages.timeout_s):
-            faults = "; ".join(self._faults())
-            raise AssertionError(f"after {self._outages.timeout_s:g} s, {faults}")
+        """Wait for a matching cache. The timeout restarts whenever it gets closer."""
+
+        def has_fewer_faults_than(count: int) -> bool:
+            faults[:] = self._faults()
+            return len(faults) < count
+
+        faults, timeout_s = self._faults(), self._outages.timeout_s
+        while faults:
+            if not eventually(partial(has_fewer_faults_than, len(faults)), timeout_s):
+                if faults == [_NOT_WATCHING]:
+                    self._outages.refuse_if_others_watch()
+                raise AssertionError(f"after {timeout_s:g} s, {'; '.join(faults)}")
 
     @contextmanager
     def _explained(self) -> Iterator[None]:
@@ -479,12 +523,7 @@ class _Check:
             for key in sorted({*cached, *stored} - self._writes.scratch)
             if cached.get(key) != stored.get(key)
         ]
-        if not self._outages.is_watching():
-            faults.append(
-                "the client is not watching: it has no watcher, or each new one starts "
-                f"at a compacted revision. {BACKOFF_ADVICE}"
-            )
-        return faults
+        return faults if self._outages.is_watching() else [*faults, _NOT_WATCHING]
 
 
 def _encoded(cache: Mapping[Any, Any]) -> dict[bytes, bytes]:

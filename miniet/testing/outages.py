@@ -116,9 +116,13 @@ class Outages:
         """Return the watchers in the scope, except those canceled as compacted."""
         return self.server._watchers(self.scope)
 
+    def synced_count(self) -> int:
+        """Return the number of streams that have a synced watcher in the scope."""
+        return len({each.stream for each in self.watchers() if each.is_synced})
+
     def is_watching(self) -> bool:
         """Return whether each expected stream has a synced watcher."""
-        return self._synced_count() >= self.stream_count
+        return self.synced_count() >= self.stream_count
 
     def wait_for_watcher(self) -> None:
         """Wait until a client is watching; raise `ValueError` on timeout."""
@@ -128,6 +132,18 @@ class Outages:
             raise ValueError(
                 f"the outage would reach no client: nothing watched {watched} through "
                 f"the second endpoint within {self.timeout_s:g} s; {self.bypass_advice}"
+            )
+
+    def refuse_if_others_watch(self, is_held: bool = False) -> None:
+        """Raise `ValueError` if a watcher that is missing may be another client's.
+
+        That is so if its keys still have a watcher, or a held Watch (`is_held`).
+        """
+        if is_held or self.within(interval=None).synced_count():
+            raise ValueError(
+                "only some of the second endpoint's watchers watched again within "
+                f"{self.timeout_s:g} s, so the outage may have missed your client. "
+                f"{OTHERS_ADVICE}"
             )
 
     @property
@@ -159,7 +175,7 @@ class Outages:
         def is_back(count: int) -> bool:
             # A client that starts its watch before it lists the keys may be watching
             # already, and then sends no further Watch.
-            missing = count - self._synced_count()
+            missing = count - self.synced_count()
             return missing <= 0 or _is_holding(held, missing)
 
         def hold_next() -> None:
@@ -199,19 +215,14 @@ class Outages:
             pause(DELIVERY_S)
             stack.enter_context(self.cannot_resume())
 
-    def _synced_count(self) -> int:
-        return len({each.stream for each in self.watchers() if each.is_synced})
-
     def _await_watch(self, is_back: Callable[[int], bool], cause: str) -> None:
         if eventually(partial(is_back, self.stream_count), self.timeout_s):
             return
-        late = f"did not watch again within {self.timeout_s:g} s after {cause}"
-        if self.stream_count > 1 and is_back(1):
-            raise ValueError(
-                f"some of the {self.stream_count} watch streams of the second endpoint "
-                f"{late}, so the outage may have missed your client. {OTHERS_ADVICE}"
-            )
-        raise AssertionError(f"the client {late}. {BACKOFF_ADVICE}")
+        self.refuse_if_others_watch(self.stream_count > 1 and is_back(1))
+        raise AssertionError(
+            f"the client did not watch again within {self.timeout_s:g} s after "
+            f"{cause}. {BACKOFF_ADVICE}"
+        )
 
 
 def patience(timeout_s: float | None) -> float:

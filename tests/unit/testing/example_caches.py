@@ -51,6 +51,8 @@ class Resuming(threading.Thread):
             for event in response.events:
                 self.apply(event)
                 self.revision = self.position(response, event)
+            if response.events and self.on_events() == "watch again":
+                return
 
     def apply(self, event):
         if event.type == event.DELETE:
@@ -72,6 +74,9 @@ class Resuming(threading.Thread):
         return self.revision + 1
 
     def on_created(self, revision):
+        pass
+
+    def on_events(self):
         pass
 
     def on_notice(self, revision):

@@ -4,6 +4,7 @@ import asyncio
 import json
 import re
 import threading
+import time
 from functools import partial
 from itertools import product
 from operator import attrgetter
@@ -367,6 +368,40 @@ def test_stored_keys_keep_their_values_and_leases(etcd, second):
         check_cache([], etcd, second, lambda: cache.data)
     assert etcd.dump() == before
     assert etcd.client().range("/app/leased").kvs[0].lease == lease
+
+
+def test_timeout_restarts_while_the_cache_is_catching_up(etcd, second, monkeypatch):
+    class Busy(Resuming):
+        def apply(self, event):
+            self.done.wait(0.01)
+            super().apply(event)
+
+    be_impatient(monkeypatch)  # one second, and the check's deletions take two
+    etcd.load({f"/app/{number}": "on" for number in range(200)})
+    with running(Busy, second.endpoint) as cache:
+        check_cache([], etcd, second, lambda: cache.data)
+    assert cache.data == etcd.dump(b"") != {}
+
+
+def test_cache_may_close_a_watcher_after_it_has_opened_the_next(etcd, second):
+    class Overlapping(Resuming):
+        def follow(self):
+            if not self.revision:
+                self.load(self.list())
+            stream = self.watch(self.start_revision())
+            self.read(stream)
+            threading.Timer(0.1, stream.cancel).start()
+
+        def on_events(self):
+            return "watch again"
+
+    def read():
+        time.sleep(0.01)  # so that the check sees both watchers
+        return cache.data
+
+    with running(Overlapping, second.endpoint) as cache:
+        check_cache([], etcd, second, read, timeout_s=5)
+    assert cache.data == etcd.dump() == {}
 
 
 def parsing(cache):

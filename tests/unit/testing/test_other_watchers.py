@@ -9,8 +9,14 @@ import pytest
 from miniet.client import ClientError, EtcdClient
 from miniet.client.watch import watcher_of
 from miniet.common.keys import prefix_range
-from miniet.embedded.faults.methods import Scope
-from miniet.testing import cannot_resume, check_cache, compacted_before_watch, outages
+from miniet.embedded.faults.methods import Scope, Watching
+from miniet.testing import (
+    caches,
+    cannot_resume,
+    check_cache,
+    compacted_before_watch,
+    outages,
+)
 from tests.support.served import wait_until
 from tests.unit.testing.example_caches import (
     CORRECT,
@@ -20,8 +26,11 @@ from tests.unit.testing.example_caches import (
     Listing,
     ResumesFromTheHeader,
     Resuming,
+    SkipsCompactedEvents,
     SkipsIfTheListFails,
+    WatchesFromItsNewestKey,
     WatchesFromNowAfterAList,
+    WatchesFromNowButResumes,
     running,
 )
 from tests.unit.testing.test_check_cache import (
@@ -255,7 +264,7 @@ def test_outage_waits_for_the_endpoints_watcher_and_not_for_a_bystander(etcd, se
     ("way", "error", "text"),
     [
         ("direct", AssertionError, "the client did not watch again"),
-        ("same endpoint", ValueError, "some of the 2 watch streams"),
+        ("same endpoint", ValueError, "only some of the second endpoint"),
     ],
 )
 def test_outage_fails_if_only_a_bystander_watches_again(etcd, second, way, error, text):
@@ -328,6 +337,118 @@ def test_correct_cache_passes_beside_a_watcher_of_a_wider_range(
         running(Resuming, second.endpoint) as cache,
     ):
         check_cache(history, etcd, second, lambda: cache.data)
+    assert etcd.dump() == {}
+
+
+OVERLAPPING = {"same": APP, "wider": prefix_range(b"/"), "narrower": (b"/app/a", b"")}
+
+
+@pytest.mark.parametrize("keys", OVERLAPPING.values(), ids=OVERLAPPING)
+def test_watcher_that_is_about_to_be_canceled_does_not_fail_a_correct_cache(
+    etcd, second, keys, monkeypatch
+):
+    """Such a watcher is listed until the server's next catch-up pass finds it."""
+
+    def with_a_doomed_watcher(scope):
+        is_listed = scope.covers(*keys) and watchers(Scope(scope.lookup_port))
+        doomed = [Watching(keys, stream=0, is_synced=False)] if is_listed else []
+        return watchers(scope) + doomed
+
+    watchers = etcd._watchers
+    monkeypatch.setattr(etcd, "_watchers", with_a_doomed_watcher)
+    with (
+        watching(second.client(), keys, "from the start"),
+        running(Resuming, second.endpoint) as cache,
+    ):
+        check_cache(HISTORY, etcd, second, lambda: cache.data)
+    assert etcd.dump() == {}
+
+
+@pytest.mark.parametrize("keys", OVERLAPPING.values(), ids=OVERLAPPING)
+@pytest.mark.parametrize("step", ["_cut_in_backlog", "_failing_list"])
+def test_watcher_that_leaves_during_its_outages_causes_a_refusal_and_no_failure(
+    etcd, second, keys, step, monkeypatch
+):
+    def leave_first(check, *arguments):
+        if check._outages.scope.interval == keys:
+            other.close()
+        return run_step(check, *arguments)
+
+    run_step = getattr(caches._Check, step)
+    monkeypatch.setattr(caches._Check, step, leave_first)
+    with ExitStack() as other, running(Resuming, second.endpoint) as cache:
+        other.enter_context(watching(second.client(), keys, "from now"))
+        with pytest.raises(ValueError, match="Connect all other watchers"):
+            check_cache(HISTORY, etcd, second, lambda: cache.data, timeout_s=3)
+
+
+def long_polling(kind):
+    """Return a cache class that closes its watcher after each event, for 20 ms."""
+
+    class LongPolling(kind):
+        def on_events(self):
+            self.stream.cancel()
+            self.done.wait(0.02)
+            return "watch again"
+
+    return LongPolling
+
+
+@pytest.mark.parametrize("kind", [ResumesFromTheHeader, WatchesFromNowButResumes])
+def test_watcher_of_a_wider_range_does_not_hide_a_long_polling_cache(
+    etcd, second, kind, monkeypatch
+):
+    with watching(second.client(), OVERLAPPING["wider"], "from now"):
+        assert_fails(etcd, second, HISTORY, long_polling(kind), monkeypatch)
+
+
+def test_watcher_of_the_same_range_does_not_hide_a_long_polling_cache(
+    etcd, second, monkeypatch
+):
+    monkeypatch.setattr(caches, "DELIVERY_S", 0.3)  # enough on a busy machine
+    with (
+        watching(second.client(), APP, "from now"),
+        running(long_polling(WatchesFromItsNewestKey), second.endpoint) as cache,
+        pytest.raises((AssertionError, ValueError), match="The last steps"),
+    ):
+        check_cache(HISTORY, etcd, second, lambda: cache.data, timeout_s=3)
+
+
+def test_correct_long_polling_cache_passes_beside_a_watcher_of_a_wider_range(
+    etcd, second
+):
+    with (
+        watching(second.client(), OVERLAPPING["wider"], "from now"),
+        running(long_polling(Resuming), second.endpoint) as cache,
+    ):
+        check_cache(HISTORY, etcd, second, lambda: cache.data)
+    assert etcd.dump() == {}
+
+
+@pytest.mark.parametrize("prefix", [b"/app/", b"/"])
+def test_cache_that_bypasses_the_endpoint_is_refused_although_another_uses_it(
+    etcd, second, prefix, monkeypatch
+):
+    monkeypatch.setattr(caches, "DELIVERY_S", 0.5)  # enough on a busy machine
+    with (
+        running(Resuming, second.endpoint, prefix),
+        running(SkipsCompactedEvents, etcd.endpoint) as cache,
+        pytest.raises(ValueError, match=r"while the second endpoint was silent"),
+    ):
+        check_cache(HISTORY, etcd, second, lambda: cache.data)
+
+
+def test_read_may_wait_for_the_server_through_the_second_endpoint(etcd, second):
+    def read():
+        with suppress(ClientError):
+            client.status()
+        return cache.data
+
+    with (
+        EtcdClient(second.endpoint) as client,
+        running(Resuming, second.endpoint) as cache,
+    ):
+        check_cache(HISTORY, etcd, second, read)
     assert etcd.dump() == {}
 
 
