@@ -362,6 +362,12 @@ class AsyncServer(MemberServer):
         self._check_running()
         return [*self._faults.watchers(scope).values()]
 
+    def _delaying_other_watchers(
+        self, scope: Scope
+    ) -> AbstractAsyncContextManager[None]:
+        self._check_running()
+        return self._faults.delaying_other_watchers(scope)
+
     def _holding_catch_up(self) -> AbstractAsyncContextManager[None]:
         self._check_running()
         return self._faults.holding_catch_up()

@@ -310,6 +310,10 @@ class Controls(ABC):
         """Return the watchers in a scope, except those canceled as compacted."""
         return cast("list[Watching]", self._link().call("_watchers", scope))
 
+    def _delaying_other_watchers(self, scope: Scope) -> AbstractContextManager[None]:
+        """During a block, send events of a scope's keys only through its endpoint."""
+        return self._link().within("_delaying_other_watchers", scope)
+
     def _holding_catch_up(self) -> AbstractContextManager[None]:
         """During a block, withhold past events from watchers that request them."""
         return self._link().within("_holding_catch_up")

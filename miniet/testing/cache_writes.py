@@ -132,9 +132,8 @@ class Writes:
         """Write until the server has reached `revision`; return its revision then.
 
         Usually this puts `UNUSED_KEY`, as another application would. If a client
-        watches that key, write a `known` key without changing the data instead: put its
-        current value again, or put and delete it if it is not stored. Keys in `avoided`
-        are the last choice.
+        watches that key, `touch` a `known` key instead. Keys in `avoided` are the last
+        choice.
         """
         is_watched = any(in_range(UNUSED_KEY, *each) for each in self.watched)
         while (newest := self.revision()) < revision:
@@ -150,11 +149,18 @@ class Writes:
                 put = min(
                     self.known, key=lambda p: (p.key in avoided, p.key not in stored)
                 )
-                if put.key in stored:
-                    self.add(Put(put.key, stored[put.key], ignore_lease=True))
-                else:
-                    self.add(put, DeleteRange(put.key))
+                self.touch(put)
         return newest
+
+    def touch(self, put: Put) -> None:
+        """Cause an event for a put's key, and leave the data as it is.
+
+        Put the key's current value again; if it is not stored, put and delete it.
+        """
+        if (value := self.data().get(put.key)) is not None:
+            self.add(Put(put.key, value, ignore_lease=True))
+        else:
+            self.add(put, DeleteRange(put.key))
 
     def _note(self, write: Request, note: str = "") -> None:
         self._steps.append(f"{write!r:.200}  # revision {self.revision()}{note}")

@@ -20,9 +20,9 @@ watchers goes through the fixed list of outages in `_Check._check_watcher`.
 """
 
 import asyncio
+import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
 from itertools import chain, cycle
@@ -47,7 +47,6 @@ from miniet.testing.outages import (
 from miniet.testing.validation import normalized
 
 if TYPE_CHECKING:
-    from miniet.embedded.faults.results import Recording
     from miniet.embedded.proxy.second_endpoint import SecondEndpoint
     from miniet.embedded.server import Server
 
@@ -85,7 +84,7 @@ def check_cache(
     all of them, the check puts one key into each other range that is watched there.
 
     In the end, each key has the value and lease that the history alone would give it.
-    Their leases do not expire before the last outage. A txn that reads an old revision
+    These leases do not expire before the last outage. A txn that reads an old revision
     fails if the check has compacted that revision.
 
     This function blocks. If the cache runs on an event loop, call the function with
@@ -99,8 +98,7 @@ def check_cache(
         read: returns the cache's keys and values as etcd stores them, as `bytes` or
             `str`. If the cache has crashed, `read` should raise the cache's exception,
             which the check propagates.
-        timeout_s: how long the cache may take to reconnect, or to correct its next key;
-            10 by default.
+        timeout_s: how long the cache may take to reconnect or catch up; 10 by default.
     Raises:
         AssertionError: the cache is wrong; the message lists the preceding steps.
         TypeError, ValueError: a request is invalid, as for `check_history`.
@@ -220,6 +218,7 @@ class _Check:
             ]
             if interval in own or any(in_range(probe.key, *each) for each in inner):
                 continue
+            self._cached()  # an earlier crash must not be blamed on the probe
             writes.scratch.add(probe.key)
             with self._supplying(probe, interval):
                 pause(DELIVERY_S)
@@ -265,7 +264,8 @@ class _Check:
         if not eventually(has_own_watcher, self._endpoint.timeout_s):
             raise ValueError(
                 "read() returned none of the keys that the check put for the second "
-                "endpoint's watchers; give the history puts that the cache tracks"
+                "endpoint's watchers. Either the cache has a bug, or the history needs "
+                "puts that the cache tracks"
             )
         done: list[Interval] = []
         while left := [each for each in self._own_intervals() if each not in done]:
@@ -273,10 +273,7 @@ class _Check:
             self._check_watcher(done[-1])
         for key in sorted(self._shown & {put.key for put in self._puts}):
             if not any(in_range(key, *each) for each in done):
-                raise ValueError(
-                    f"the cache has {_text(key)}, but does not watch it through the "
-                    f"second endpoint; {self._endpoint.bypass_advice}"
-                )
+                raise self._endpoint.bypassed(key)
 
     def _check_watcher(self, interval: Interval) -> None:
         """Empty a watcher's range, change it in each kind of outage, and refill it."""
@@ -294,21 +291,12 @@ class _Check:
         self._reconnect(lambda: None)
         self._follow_supplied([new, empty, *others], interval)
         replaced = [DeleteRange(each.key) for each in others]
-        # Hide a new key, its replacement, an update, a deletion and a key swap.
+        # Hide a new key, its replacement, an update and a deletion; then a key swap.
         for changes in [old], [delete, new], [old], [delete]:
             self._compact_away(partial(writes.add, *changes))
-        with self._server.recording("Watch", key=old.key) as watches:
-            self._compact_away(partial(writes.add, *replaced, old))
-            # Count the streams now. After an event, a client may replace its watcher.
-            pause(DELIVERY_S)
-            stream_count = self._outages.within(interval=interval).synced_count()
-            self._write_in_silence(new)
-        # The cache has followed `new` with one of the recorded Watches. If none of them
-        # can serve this range, the range was watched only by another client.
-        if interval in self._served_intervals(watches):
-            self._aim_at(interval, max(stream_count, 1))
+        if self._aim_at(interval, partial(writes.add, *replaced, old), new):
             self._cut_in_backlog((*others, new)[0], partial(writes.add, old))
-            self._cut_after_created(partial(writes.add, delete))
+            self._cut_after_created(partial(self._overtake, delete, interval))
             self._write_before_watch(partial(writes.add, new))
             self._write_after_list(partial(writes.add, old))
             self._compact_after_list(partial(writes.add, new))
@@ -327,19 +315,32 @@ class _Check:
             if isinstance(change, Put):
                 self._writes.known[change] = None
 
-    def _served_intervals(self, watches: "Recording") -> set[Interval]:
-        """Return the ranges of the Watches that start at no compacted revision."""
-        oldest = self._server.statistics().store.compact_revision
-        return {
-            (create.key or b"\0", create.range_end)
-            for create in (each.request.create_request for each in watches)
-            if not 0 < create.start_revision < oldest
-        }
+    def _aim_at(self, interval: Interval, hidden: _Write, put: Put) -> bool:
+        """Limit the next outages to the watchers of exactly this range.
 
-    def _aim_at(self, interval: Interval, stream_count: int) -> None:
-        """Limit the next outages to the watchers of exactly this range."""
-        aimed = self._outages.within(interval=interval)
-        self._outages = replace(aimed, stream_count=stream_count)
+        To find them, compact `hidden` away, and let the cache follow `put`. Return
+        False if no Watch of this range could have delivered `put`: the range was then
+        watched only by another client.
+        """
+        with self._server.recording("Watch", key=put.key) as watches:
+            self._compact_away(hidden)
+            store = self._server.statistics().store
+            # A Watch from before the compaction is that of a client that is stuck.
+            starts = range(store.compact_revision, sys.maxsize)
+            aimed = self._outages.within(interval=interval, starts=starts)
+            # Count before and after the put. A long-polling client closes its watcher
+            # after an event, and a slow one may not have opened its watcher before.
+            pause(DELIVERY_S)
+            before = aimed.synced_count()
+            self._follow_through_endpoint(put)
+        starts = range(store.compact_revision, store.current_revision + 2)
+        after = aimed.within(starts=starts).synced_count()
+        creates = [each.request.create_request for each in watches]
+        if not any(
+            aimed.scope.covers(c.key, c.range_end, c.start_revision) for c in creates
+        ):
+            return False
+        self._outages = replace(aimed, stream_count=max(before, after, 1))
 
         def has_own_streams() -> bool:
             watchers = self._outages.watchers()
@@ -350,23 +351,28 @@ class _Check:
                 f"one stream has several watchers of {_range_text(interval)}, so the "
                 f"check cannot tell which is the cache's. {OTHERS_ADVICE}"
             )
+        return True
 
-    def _write_in_silence(self, put: Put) -> None:
-        """Verify that the cache gets its changes only through the endpoint."""
-        endpoint = self._endpoint.endpoint
-        # `read` may wait for the silent endpoint, so it runs on another thread.
-        with self._compared(), ThreadPoolExecutor(1) as pool, endpoint.black_hole():
+    def _follow_through_endpoint(self, put: Put) -> None:
+        """Require the cache to follow a put that only the endpoint's watchers get."""
+        outages = self._outages
+        with self._compared(), self._server._delaying_other_watchers(outages.scope):
             self._writes.add(put)
-            pause(DELIVERY_S)
-            cached = {}
-            with suppress(Exception):  # the comparison calls `read` again
-                cached = pool.submit(self._cached).result(DELIVERY_S)
-            if cached.get(put.key) == put.value:
-                raise ValueError(
-                    f"the cache got a change of {_text(put.key)} while the second "
-                    "endpoint was silent, so no outage affects it; "
-                    f"{self._endpoint.bypass_advice}"
-                )
+            has_followed = eventually(
+                lambda: self._cached().get(put.key) == put.value, outages.timeout_s
+            )
+        if not has_followed:
+            raise outages.bypassed(put.key)
+
+    def _overtake(self, write: DeleteRange, interval: Interval) -> None:
+        """Send a write, then give the cache's other watchers a later event each.
+
+        This catches watchers that resume from a revision that they share.
+        """
+        self._writes.add(write)
+        for other in self._own_intervals():
+            if not in_range((put := self._writes.samples(other)[0]).key, *interval):
+                self._writes.touch(put)
 
     def _reconnect(self, write: _Write) -> None:
         with self._reconnection(self._outages.cannot_resume()):
@@ -472,7 +478,7 @@ class _Check:
             self._compare()
 
     def _compare(self) -> None:
-        """Wait for a matching cache. The timeout restarts whenever it gets closer."""
+        """Wait for a matching cache; each new low in its faults resets the timeout."""
 
         def has_fewer_faults_than(count: int) -> bool:
             faults[:] = self._faults()

@@ -131,7 +131,8 @@ class Outages:
             watched = f"a key such as '{key_text(keys[0])}'" if keys else "anything"
             raise ValueError(
                 f"the outage would reach no client: nothing watched {watched} through "
-                f"the second endpoint within {self.timeout_s:g} s; {self.bypass_advice}"
+                f"the second endpoint within {self.timeout_s:g} s. "
+                f"Check the client's key range; {self._bypass_advice}"
             )
 
     def refuse_if_others_watch(self, is_held: bool = False) -> None:
@@ -146,9 +147,15 @@ class Outages:
                 f"{OTHERS_ADVICE}"
             )
 
+    def bypassed(self, key: bytes) -> ValueError:
+        """Return the error for a cache that gets a key's events in another way."""
+        return ValueError(
+            f"the cache has '{key_text(key)}', but does not watch it through the "
+            f"second endpoint; {self._bypass_advice}"
+        )
+
     @property
-    def bypass_advice(self) -> str:
-        """What to do if the client does not use the endpoint."""
+    def _bypass_advice(self) -> str:
         return (
             f"connect the client to {self.endpoint.endpoint}, and stop it from "
             "switching to the member list, which has the server's own address"

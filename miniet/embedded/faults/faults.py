@@ -217,8 +217,30 @@ class Faults:
             for stream in self._driver.engine.watch.streams()
             for watcher in stream.watchers()
             if watcher.state is not WatcherState.COMPACTED
-            and scope.includes(stream.call, watcher.key, watcher.range_end)
+            and scope.includes(
+                stream.call, (watcher.key, watcher.range_end), watcher.start_revision
+            )
         }
+
+    @asynccontextmanager
+    async def delaying_other_watchers(self, scope: Scope) -> AsyncIterator[None]:
+        """Leave the events of a scope's keys queued for clients outside the scope."""
+        wakeups = {
+            watcher.outbox: watcher.outbox._on_output
+            for stream in self._driver.engine.watch.streams()
+            for watcher in stream.watchers()
+            if scope.covers(watcher.key, watcher.range_end)
+            and not scope.includes(stream.call, (watcher.key, watcher.range_end), 0)
+        }
+        for outbox in wakeups:
+            outbox._on_output = lambda: None
+        try:
+            yield
+        finally:
+            for outbox, wake in wakeups.items():
+                outbox._on_output = wake
+                if len(outbox):
+                    wake()
 
     @asynccontextmanager
     async def holding_catch_up(self) -> AsyncIterator[None]:

@@ -73,14 +73,18 @@ class Scope:
     lookup_port: they come through the `ClientGate` that has this lookup port.
     keys: their range covers one of these sorted keys; if there are none, any counts.
     interval: they have exactly this range; if None, any counts.
+    starts: their start revision is 0 or in this range; if None, any counts.
     """
 
     lookup_port: int
     keys: tuple[bytes, ...] = ()
     interval: Interval | None = None
+    starts: range | None = None
 
-    def covers(self, key: bytes, range_end: bytes) -> bool:
-        """Return whether a range is in the scope."""
+    def covers(self, key: bytes, range_end: bytes, start: int = 0) -> bool:
+        """Return whether a range, watched from revision `start`, is in the scope."""
+        if start and self.starts is not None and start not in self.starts:
+            return False
         if self.interval is not None:
             return self.interval == (key or b"\0", range_end)
         first = bisect_left(self.keys, key)
@@ -89,9 +93,9 @@ class Scope:
             _overlap((each, b""), (key, range_end)) for each in nearest
         )
 
-    def includes(self, call: Any, key: bytes, range_end: bytes) -> bool:
+    def includes(self, call: Any, keys: Interval, start: int) -> bool:
         """Return whether a call that reads or watches a range is in the scope."""
-        return self.covers(key, range_end) and is_proxied(call.peer, self.lookup_port)
+        return self.covers(*keys, start) and is_proxied(call.peer, self.lookup_port)
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,7 +132,9 @@ class Selector:
         if self.keys is None or self.method not in (None, method):
             return False
         if isinstance(self.keys, Scope):
-            return any(self.keys.includes(call, *each) for each in _intervals(request))
+            start = request.create_request.start_revision if method == "Watch" else 0
+            ranges = _intervals(request)
+            return any(self.keys.includes(call, each, start) for each in ranges)
         return method in _KEYED and any(
             _overlap(self.keys, named) for named in _intervals(request)
         )

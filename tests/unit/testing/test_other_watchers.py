@@ -24,10 +24,11 @@ from tests.unit.testing.example_caches import (
     AlwaysListsAndWatchesFromNow,
     IgnoresNotices,
     Listing,
+    ResumesFromCreated,
     ResumesFromTheHeader,
     Resuming,
-    SkipsCompactedEvents,
     SkipsIfTheListFails,
+    Slow,
     WatchesFromItsNewestKey,
     WatchesFromNowAfterAList,
     WatchesFromNowButResumes,
@@ -37,6 +38,7 @@ from tests.unit.testing.test_check_cache import (
     HISTORIES,
     assert_fails,
     be_impatient,
+    puts,
     result_of,
 )
 
@@ -317,6 +319,23 @@ def test_fault_of_the_server_reaches_every_watcher(etcd, second, fault):
                 next(events)
 
 
+def test_crash_of_the_cache_is_not_blamed_on_a_new_watchers_key(etcd, second):
+    def read():
+        if has_crashed:
+            raise KeyError("port")
+        if cache.data:
+            has_crashed.append(stack.enter_context(second.client().watch("/lock")))
+        return {}
+
+    has_crashed = []
+    with (
+        ExitStack() as stack,
+        running(Resuming, second.endpoint) as cache,
+        pytest.raises(KeyError, match="port"),
+    ):
+        check_cache(HISTORY, etcd, second, read)
+
+
 def test_watcher_that_never_returns_does_not_fail_a_correct_cache(etcd, second):
     with (
         second.client().watch("/app/a"),
@@ -425,17 +444,44 @@ def test_correct_long_polling_cache_passes_beside_a_watcher_of_a_wider_range(
     assert etcd.dump() == {}
 
 
+@pytest.mark.parametrize("kind", [ResumesFromCreated, ResumesFromTheHeader])
+@pytest.mark.parametrize("style", ["from now", "from the start"])
+def test_faster_watcher_does_not_hide_a_cache_that_is_slow_to_watch(
+    etcd, second, kind, style, monkeypatch
+):
+    class Faulty(kind):
+        def watch(self, start):
+            self.done.wait(0.1)
+            return super().watch(start)
+
+    with watching(second.client(), APP, style):
+        assert_fails(etcd, second, [], Faulty, monkeypatch)
+
+
+@pytest.mark.parametrize("process", [False, True])
 @pytest.mark.parametrize("prefix", [b"/app/", b"/"])
 def test_cache_that_bypasses_the_endpoint_is_refused_although_another_uses_it(
-    etcd, second, prefix, monkeypatch
+    etcd_factory, prefix, process, monkeypatch
 ):
-    monkeypatch.setattr(caches, "DELIVERY_S", 0.5)  # enough on a busy machine
+    be_impatient(monkeypatch)
+    etcd = etcd_factory(process=process)
     with (
+        etcd.second_endpoint() as second,
         running(Resuming, second.endpoint, prefix),
-        running(SkipsCompactedEvents, etcd.endpoint) as cache,
-        pytest.raises(ValueError, match=r"while the second endpoint was silent"),
+        running(Slow, etcd.endpoint) as cache,
+        pytest.raises(ValueError, match=r"has '/app/a', but does not watch it"),
     ):
         check_cache(HISTORY, etcd, second, lambda: cache.data)
+
+
+def test_watcher_of_the_servers_own_endpoint_gets_every_event(etcd, second):
+    with (
+        running(Resuming, etcd.endpoint) as other,
+        running(Resuming, second.endpoint) as cache,
+    ):
+        check_cache(puts("a=on"), etcd, second, lambda: cache.data)
+        wait_until(lambda: other.data == etcd.dump(b"") != {}, "it has caught up")
+    assert other.notices == 0
 
 
 def test_read_may_wait_for_the_server_through_the_second_endpoint(etcd, second):

@@ -81,6 +81,27 @@ def test_one_faulty_shard_fails(etcd, second, history, kind, monkeypatch):
         check_cache(history, etcd, second, read, timeout_s=3)
 
 
+@pytest.mark.parametrize("history", HISTORIES.values(), ids=HISTORIES)
+def test_shards_that_resume_from_a_common_revision_fail(
+    etcd, second, history, monkeypatch
+):
+    class Late(Resuming):
+        """It skips its own events if the other shard has received a later one."""
+
+        def on_disconnection(self):
+            self.revision = self.revision and max(self.revision, first.revision)
+            self.done.wait(0.1)
+
+    be_impatient(monkeypatch)
+    with (
+        running(Resuming, second.endpoint, b"/app/a/") as first,
+        running(Late, second.endpoint, b"/app/b/") as last,
+    ):
+        wait_until(lambda: etcd.statistics().watch.synced_count == 2, "both watch")
+        with pytest.raises(AssertionError, match="nothing was compacted meanwhile"):
+            check_cache(history, etcd, second, lambda: first.data | last.data)
+
+
 def test_untouched_shard_that_skips_invalid_values_is_checked(
     etcd, second, monkeypatch
 ):
