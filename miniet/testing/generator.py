@@ -47,7 +47,7 @@ _IDLE_KEY = b"0"
 """The idle watcher's key. It sorts before `_KEYS`, so their ranges never contain it."""
 _FROM_KEY = b"\0"
 _SOMETIMES = (False, False, True)
-_TXNS_BEFORE, _TXNS_AFTER = (0, 0, 1, 2, 3, 4, 5), (0, 0, 1, 2)
+_TXNS_BEFORE, _TXNS_AFTER = (0, 1, 2, 3, 4, 5), (0, 1, 0, 1, 2)
 """How many txns `cycle_keys` writes before each compact revision, and after the last.
 
 One txn creates a key and the next deletes it, so two txns make one closed generation.
@@ -250,19 +250,23 @@ class Generator:
         self._run_one(weights)
 
     def cycle_keys(
-        self, choose: Callable[[int], int], compaction_count: int, steps_max: int
+        self,
+        choose: Callable[[int], int],
+        all_keys: bool,
+        compaction_count: int,
+        steps_max: int,
     ) -> int:
         """Create and delete the keys repeatedly, then compact among their generations.
 
         Each txn creates the missing keys and deletes the live ones. At a revision that
         is compacted later, only the first and the fourth key do so; the other two are
         updated or stay deleted. So each compaction meets a creation, a tombstone, an
-        update and an earlier tombstone.
+        update and an earlier tombstone. Without `all_keys`, only the first is written.
 
         Return the number of steps. Compactions are left out to fit `steps_max`.
         """
         self._choose = choose
-        keys = self._keys if choose(16) else self._keys[:1]  # shrinks to plain writes
+        keys = self._keys if all_keys else self._keys[:1]
         plan = [False] * self._pick(_TXNS_AFTER)  # whether to compact at each txn
         for _ in range(compaction_count):
             longer = [False] * self._pick(_TXNS_BEFORE) + [True, *plan]

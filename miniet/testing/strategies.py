@@ -81,11 +81,14 @@ def histories(
             generator.put(key_index)
     # Usually end with compactions. Hypothesis shrinks this choice to fewer, or none.
     ending = _choose(draw, 16)
+    # Draw this before the steps, or Hypothesis's mutations often turn it into False.
+    all_keys = draw(st.sampled_from(range(16))) > 0
     # Draw the steps as a list, so that Hypothesis can shrink by deleting whole steps.
     steps = draw(st.lists(_step(generator), min_size=min_steps, max_size=max_steps))
     if ending:
         choose, left = partial(_choose, draw), max_steps - len(steps)
-        left -= generator.cycle_keys(choose, min(ending - 1, _COMPACTIONS_MAX), left)
+        count = min(ending - 1, _COMPACTIONS_MAX)
+        left -= generator.cycle_keys(choose, all_keys, count, left)
         generator.discard_a_revision(choose, left)
     generator.finish()
     if generator.is_compacted:
