@@ -132,8 +132,8 @@ class Writes:
         """Write until the server has reached `revision`; return its revision then.
 
         Usually this puts `UNUSED_KEY`, as another application would. If a client
-        watches that key, `touch` a `known` key instead. Keys in `avoided` are the last
-        choice.
+        watches that key, `rewrite` a `known` key instead. Keys in `avoided` are the
+        last choice.
         """
         is_watched = any(in_range(UNUSED_KEY, *each) for each in self.watched)
         while (newest := self.revision()) < revision:
@@ -149,10 +149,10 @@ class Writes:
                 put = min(
                     self.known, key=lambda p: (p.key in avoided, p.key not in stored)
                 )
-                self.touch(put)
+                self.rewrite(put)
         return newest
 
-    def touch(self, put: Put) -> None:
+    def rewrite(self, put: Put) -> None:
         """Cause an event for a put's key, and leave the data as it is.
 
         Put the key's current value again; if it is not stored, put and delete it.

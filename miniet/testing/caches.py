@@ -73,15 +73,9 @@ def check_cache(
     each step, the client must be watching, and the cache must match the server.
 
     Then each of the cache's watchers goes through every kind of outage, with a change
-    in its own range. Compactions hide from it a new key, an update, a deletion, a key
-    that is created again, a swap of two keys, and the deletion of the last key. These
-    changes use two keys and two values of the history. If it has fewer, the check
-    supplies keys and values that end in `1` or `2`. To advance the revision, it puts
-    the key `-`, unless a client watches that.
-
-    A watcher is the cache's if it comes through `endpoint`, and its range contains a
-    key that is stored at the start, put by the history, or returned by `read`. To find
-    all of them, the check puts one key into each other range that is watched there.
+    in its own range. The check supplies the keys, values and deletes that the history
+    lacks for this. "What it checks" in docs/compaction.md lists these writes, and says
+    which watchers count as the cache's.
 
     In the end, each key has the value and lease that the history alone would give it.
     These leases do not expire before the last outage. A txn that reads an old revision
@@ -372,7 +366,7 @@ class _Check:
         self._writes.add(write)
         for other in self._own_intervals():
             if not in_range((put := self._writes.samples(other)[0]).key, *interval):
-                self._writes.touch(put)
+                self._writes.rewrite(put)
 
     def _reconnect(self, write: _Write) -> None:
         with self._reconnection(self._outages.cannot_resume()):
