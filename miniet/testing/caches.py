@@ -313,8 +313,8 @@ class _Check:
         """Limit the next outages to the watchers of exactly this range.
 
         To find them, compact `hidden` away, and let the cache follow `put`. Return
-        False if no Watch of this range could have delivered `put`: the range was then
-        watched only by another client.
+        False if the range is no longer watched through the endpoint: its watcher was
+        then another client's.
         """
         with self._server.recording("Watch", key=put.key) as watches:
             self._compact_away(hidden)
@@ -330,9 +330,11 @@ class _Check:
         starts = range(store.compact_revision, store.current_revision + 2)
         after = aimed.within(starts=starts).synced_count()
         creates = [each.request.create_request for each in watches]
-        if not any(
+        is_requested = any(
             aimed.scope.covers(c.key, c.range_end, c.start_revision) for c in creates
-        ):
+        )
+        # The recording also has the Watches that did not come through the endpoint.
+        if not (is_requested and eventually(aimed.is_watching, aimed.timeout_s)):
             return False
         self._outages = replace(aimed, stream_count=max(before, after, 1))
 
@@ -348,7 +350,7 @@ class _Check:
         return True
 
     def _follow_through_endpoint(self, put: Put) -> None:
-        """Require the cache to follow a put that only the endpoint's watchers get."""
+        """Require the cache to follow a put while the server's other watchers wait."""
         outages = self._outages
         with self._compared(), self._server._delaying_other_watchers(outages.scope):
             self._writes.add(put)

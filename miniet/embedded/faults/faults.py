@@ -224,18 +224,17 @@ class Faults:
 
     @asynccontextmanager
     async def delaying_other_watchers(self, scope: Scope) -> AsyncIterator[None]:
-        """Leave the events of a scope's keys queued for clients outside the scope."""
-        wakeups = {
-            watcher.outbox: watcher.outbox._on_output
-            for stream in self._driver.engine.watch.streams()
-            for watcher in stream.watchers()
-            if scope.covers(watcher.key, watcher.range_end)
-            and not scope.includes(stream.call, (watcher.key, watcher.range_end), 0)
-        }
+        """Stall the clients that watch a scope's keys without using its endpoint.
+
+        Their open streams send nothing, and their new Watches are held.
+        """
+        outside = replace(scope, is_proxied=False)
+        wakeups = {w.outbox: w.outbox._on_output for w in self.watchers(outside)}
         for outbox in wakeups:
             outbox._on_output = lambda: None
         try:
-            yield
+            async with self.holding_calls(Selector("Watch", outside), None):
+                yield
         finally:
             for outbox, wake in wakeups.items():
                 outbox._on_output = wake

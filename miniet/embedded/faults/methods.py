@@ -74,12 +74,14 @@ class Scope:
     keys: their range covers one of these sorted keys; if there are none, any counts.
     interval: they have exactly this range; if None, any counts.
     starts: their start revision is 0 or in this range; if None, any counts.
+    is_proxied: if False, they reach the server in any way other than through that gate.
     """
 
     lookup_port: int
     keys: tuple[bytes, ...] = ()
     interval: Interval | None = None
     starts: range | None = None
+    is_proxied: bool = True
 
     def covers(self, key: bytes, range_end: bytes, start: int = 0) -> bool:
         """Return whether a range, watched from revision `start`, is in the scope."""
@@ -95,7 +97,10 @@ class Scope:
 
     def includes(self, call: Any, keys: Interval, start: int) -> bool:
         """Return whether a call that reads or watches a range is in the scope."""
-        return self.covers(*keys, start) and is_proxied(call.peer, self.lookup_port)
+        return (
+            self.covers(*keys, start)
+            and is_proxied(call.peer, self.lookup_port) == self.is_proxied
+        )
 
 
 @dataclass(frozen=True, slots=True)

@@ -474,6 +474,34 @@ def test_cache_that_bypasses_the_endpoint_is_refused_although_another_uses_it(
         check_cache(HISTORY, etcd, second, lambda: cache.data)
 
 
+def test_cache_cannot_bypass_the_endpoint_by_renewing_its_watch(
+    etcd, second, monkeypatch
+):
+    class Renewing(Resuming):
+        def watch(self, start):
+            stream = super().watch(start)
+            threading.Timer(0.1, stream.cancel).start()
+            return stream
+
+    be_impatient(monkeypatch)
+    with (
+        running(Resuming, second.endpoint),
+        running(Renewing, etcd.endpoint) as cache,
+        pytest.raises(ValueError, match="does not watch it through the second"),
+    ):
+        check_cache(HISTORY, etcd, second, lambda: cache.data)
+
+
+def test_range_that_is_now_watched_only_directly_is_skipped(etcd, second):
+    with (
+        second.client().watch("/", prefix=True),
+        running(long_polling(Resuming), etcd.endpoint, b"/"),
+        running(Resuming, second.endpoint) as cache,
+    ):
+        check_cache(HISTORY, etcd, second, lambda: cache.data, timeout_s=3)
+    assert etcd.dump() == {}
+
+
 def test_watcher_of_the_servers_own_endpoint_gets_every_event(etcd, second):
     with (
         running(Resuming, etcd.endpoint) as other,
