@@ -311,7 +311,7 @@ class Controls(ABC):
         return cast("list[Watching]", self._link().call("_watchers", scope))
 
     def _delaying_other_watchers(self, scope: Scope) -> AbstractContextManager[None]:
-        """During a block, stall the watchers of a scope's keys outside its endpoint."""
+        """During a block, delay events to watchers that bypass the second endpoint."""
         return self._link().within("_delaying_other_watchers", scope)
 
     def _holding_catch_up(self) -> AbstractContextManager[None]:

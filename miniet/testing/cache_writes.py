@@ -153,7 +153,7 @@ class Writes:
         return newest
 
     def rewrite(self, put: Put) -> None:
-        """Cause an event for a put's key, and leave the data as it is.
+        """Write `put.key` so that its watchers get an event, but no data changes.
 
         Put the key's current value again; if it is not stored, put and delete it.
         """

@@ -312,9 +312,11 @@ class _Check:
     def _aim_at(self, interval: Interval, hidden: _Write, put: Put) -> bool:
         """Limit the next outages to the watchers of exactly this range.
 
-        To find them, compact `hidden` away, and let the cache follow `put`. Return
-        False if the range is no longer watched through the endpoint: its watcher was
-        then another client's.
+        To find those watchers, run one outage that compacts the writes of `hidden`,
+        then send `put` and wait until the cache has it.
+
+        Return False if nothing watches this range through the second endpoint any
+        longer. The cache has received `put` anyway, so it does not need that watcher.
         """
         with self._server.recording("Watch", key=put.key) as watches:
             self._compact_away(hidden)
@@ -322,8 +324,9 @@ class _Check:
             # A Watch from before the compaction is that of a client that is stuck.
             starts = range(store.compact_revision, sys.maxsize)
             aimed = self._outages.within(interval=interval, starts=starts)
-            # Count before and after the put. A long-polling client closes its watcher
-            # after an event, and a slow one may not have opened its watcher before.
+            # Count the watch streams before and after the put. The first count can miss
+            # a slow client. The second can miss a long-polling client, which closes its
+            # watcher after each event.
             pause(DELIVERY_S)
             before = aimed.synced_count()
             self._follow_through_endpoint(put)
@@ -333,7 +336,8 @@ class _Check:
         is_requested = any(
             aimed.scope.covers(c.key, c.range_end, c.start_revision) for c in creates
         )
-        # The recording also has the Watches that did not come through the endpoint.
+        # A recorded Watch may have used the server's own endpoint, so also wait for a
+        # watcher on the second endpoint.
         if not (is_requested and eventually(aimed.is_watching, aimed.timeout_s)):
             return False
         self._outages = replace(aimed, stream_count=max(before, after, 1))
@@ -361,9 +365,9 @@ class _Check:
             raise outages.bypassed(put.key)
 
     def _overtake(self, write: DeleteRange, interval: Interval) -> None:
-        """Send a write, then give the cache's other watchers a later event each.
+        """Send `write` to one shard's range, then write a key of each other shard.
 
-        This catches watchers that resume from a revision that they share.
+        If all shards resume from one shared revision, the first then misses `write`.
         """
         self._writes.add(write)
         for other in self._own_intervals():
@@ -474,7 +478,10 @@ class _Check:
             self._compare()
 
     def _compare(self) -> None:
-        """Wait for a matching cache; each new low in its faults resets the timeout."""
+        """Wait until the cache matches the server, and its client is watching.
+
+        The timeout restarts when there are fewer differences than at any earlier poll.
+        """
 
         def has_fewer_faults_than(count: int) -> bool:
             faults[:] = self._faults()

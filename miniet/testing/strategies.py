@@ -81,7 +81,8 @@ def histories(
             generator.put(key_index)
     # Usually end with compactions. Hypothesis shrinks this choice to fewer, or none.
     ending = _choose(draw, 16)
-    # Draw this before the steps, or Hypothesis's mutations often turn it into False.
+    # Usually the ending writes all keys, not just one. Decide that before the steps:
+    # when Hypothesis mutates them, it often resets the later draws to zero.
     all_keys = draw(st.sampled_from(range(16))) > 0
     # Draw the steps as a list, so that Hypothesis can shrink by deleting whole steps.
     steps = draw(st.lists(_step(generator), min_size=min_steps, max_size=max_steps))

@@ -84,7 +84,10 @@ class Scope:
     is_proxied: bool = True
 
     def covers(self, key: bytes, range_end: bytes, start: int = 0) -> bool:
-        """Return whether a range, watched from revision `start`, is in the scope."""
+        """Return whether a request's key range and start revision match the scope.
+
+        `start` is a Watch's start revision, and 0 for any other request.
+        """
         if start and self.starts is not None and start not in self.starts:
             return False
         if self.interval is not None:
