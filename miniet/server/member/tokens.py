@@ -16,6 +16,7 @@ from miniet.auth.errors import VerifyOnlyKeyError
 from miniet.clock import Clock
 from miniet.releases import TOKEN_TTL_S
 from miniet.server.errors import ConfigError
+from miniet.server.rpc.rpc_errors import CallError, Code
 from miniet.server.settings.config import Config
 from miniet.server.settings.durations import NS_PER_S, parse_duration_ns
 
@@ -66,6 +67,7 @@ class JwtTokens:
     def __init__(self, options: Mapping[str, str], clock: Clock) -> None:
         self._unix_s = clock.unix_s
         self._jwt = _import_jwt()
+        self._codec = self._jwt.PyJWT()
         self._method = options.get("sign-method", "")
         if self._method not in _METHODS:
             raise ConfigError(f"{_INVALID}: auth: invalid auth signature method")
@@ -75,19 +77,22 @@ class JwtTokens:
         except (OSError, ValueError) as error:
             raise ConfigError(f"{_INVALID}: {error}") from error
         self._sign_key, self._verify_key = self._keys(private, public)
+        # etcd accepts short keys. PyJWT would warn of one on every call, which fails
+        # where warnings are errors. This `Algorithm` belongs to `_codec` alone.
+        self._verify_key.Algorithm.check_key_length = lambda key: None
 
     def _keys(self, private: bytes, public: bytes) -> tuple[Any, Any]:
         """Return the signing key, which may be None, and the verification key."""
         if not private and (not public or self._method.startswith("HS")):
             raise ConfigError("auth: missing key data")
         if self._method.startswith("HS"):
-            secret = self._jwt.Key.from_secret(private, self._method)
+            secret = self._jwt.Key.from_secret(private, self._method, jws=self._codec)
             return secret, secret
         try:
             self._jwt.get_algorithm_by_name(self._method)
         except NotImplementedError as error:
             raise _missing(f"cryptography for sign-method={self._method}") from error
-        load = partial(self._jwt.Key.load, algorithm=self._method)
+        load = partial(self._jwt.Key.load, algorithm=self._method, jws=self._codec)
         try:
             sign_key = load(private) if private else None
             own_public = sign_key.prepared.public_key() if sign_key else None
@@ -107,13 +112,17 @@ class JwtTokens:
             raise VerifyOnlyKeyError
         expires_s = int(self._unix_s()) + self._ttl_s
         claims = {"username": user, "revision": revision, "exp": expires_s}
-        token: str = self._jwt.encode(claims, self._sign_key, self._method)
-        return token
+        try:
+            return str(self._codec.encode(claims, self._sign_key, self._method))
+        except Exception as error:
+            # A login is a raft entry, so any other exception would stop the server.
+            message = f"auth: cannot sign the token: {error}"
+            raise CallError(Code.UNKNOWN, message) from error
 
     def identity(self, token: str, revision: int) -> Identity | None:
         """Return the token's user and auth revision, or None if it is invalid."""
         try:
-            claims = self._jwt.decode(
+            claims = self._codec.decode(
                 token,
                 self._verify_key,
                 algorithms=[self._method],

@@ -13,8 +13,10 @@ from cryptography.hazmat.primitives.serialization import (
     PublicFormat,
 )
 
+from miniet import Server
 from miniet.auth import Identity, NoTokens, SimpleTokens, Tokens
 from miniet.auth.errors import VerifyOnlyKeyError
+from miniet.client import ClientError, Credentials, EtcdClient
 from miniet.clock import ManualClock
 from miniet.server.errors import ConfigError
 from miniet.server.member.tokens import tokens_of
@@ -26,10 +28,11 @@ HMAC_KEY = b"0123456789abcdef" * 4
 
 @pytest.fixture(scope="module")
 def keys(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A directory with key files: `rsa`, `ec`, `ec2`, each with its `.pub`; `hmac`."""
+    """A directory with a private key and a `.pub` for each pair, and secrets."""
     directory = tmp_path_factory.mktemp("keys")
     pairs: dict[str, Any] = {
         "rsa": rsa.generate_private_key(65537, 2048),
+        "short_rsa": rsa.generate_private_key(65537, 1024),
         "ec": ec.generate_private_key(ec.SECP256R1()),
         "ec2": ec.generate_private_key(ec.SECP256R1()),
     }
@@ -41,6 +44,7 @@ def keys(tmp_path_factory: pytest.TempPathFactory) -> Path:
         (directory / name).write_bytes(private)
         (directory / f"{name}.pub").write_bytes(public)
     (directory / "hmac").write_bytes(HMAC_KEY)
+    (directory / "short_hmac").write_bytes(b"secret")
     return directory
 
 
@@ -57,6 +61,10 @@ def tokens(keys: Path, text: str, clock: ManualClock | None = None) -> Tokens:
         "sign-method=PS512,priv-key=KEYS/rsa,pub-key=KEYS/rsa.pub",
         "sign-method=ES256,priv-key=KEYS/ec,pub-key=KEYS/ec.pub",
         "sign-method=HS256,priv-key=KEYS/hmac",
+        # PyJWT warns of these keys, and this suite turns warnings into errors.
+        "sign-method=HS256,priv-key=KEYS/short_hmac",
+        "sign-method=HS512,priv-key=KEYS/short_hmac",
+        "sign-method=RS256,priv-key=KEYS/short_rsa,pub-key=KEYS/short_rsa.pub",
     ],
 )
 def test_signed_token_carries_the_user_and_auth_revision(
@@ -67,6 +75,26 @@ def test_signed_token_carries_the_user_and_auth_revision(
     assert signed.identity(token, 9) == Identity("ann", 7)
     assert signed.identity(token[:-4] + "AAAA", 9) is None
     assert signed.identity("", 9) is None
+
+
+def test_other_users_of_pyjwt_are_still_warned_of_short_keys(keys):
+    tokens(keys, "jwt,sign-method=HS256,priv-key=KEYS/short_hmac")
+    with pytest.warns(jwt.InsecureKeyLengthWarning):
+        jwt.encode({}, jwt.Key.load(b"secret", "HS256"))
+
+
+def test_token_that_cannot_be_signed_fails_only_the_login(keys, tmp_path):
+    # PS512 needs a key of more than 1,024 bits.
+    unusable = f"jwt,sign-method=PS512,priv-key={keys}/short_rsa"
+    app = Credentials(user="app", password="secret")
+    for users in {"app": "secret"}, None:  # the second start replays the failed login
+        with (
+            Server(tmp_path, users=users, auth_token=unusable) as etcd,
+            EtcdClient(etcd.endpoint, credentials=app) as client,
+        ):
+            with pytest.raises(ClientError, match="auth: cannot sign the token"):
+                client.get("key")
+            assert etcd.is_running
 
 
 def test_a_signed_token_expires(keys: Path) -> None:
