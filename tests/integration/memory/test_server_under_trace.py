@@ -73,3 +73,29 @@ def test_child_process_that_reads_traces_has_one_thread_and_prints_no_errors() -
 def test_memory_capture_succeeds_when_grpcio_fork_support_is_enabled() -> None:
     ended = run(_CAPTURE)
     assert (ended.returncode, ended.stderr) == (0, "")
+
+
+_BESIDE_ZLIB = """
+import os, threading, time, zlib
+from miniet.memory import tracing
+
+def unpack():
+    packed = zlib.compress(bytes(64_000))
+    while True:
+        zlib.decompress(packed)
+
+for _ in range(4):
+    threading.Thread(target=unpack, daemon=True).start()
+for _ in range(300):
+    for switch in tracing.start, tracing.stop:
+        switch()
+        time.sleep(0.0001)  # lets a thread that waits in the allocator's hook continue
+os._exit(0)
+"""
+
+
+@pytest.mark.extended
+def test_tracing_can_stop_while_threads_allocate_without_the_gil():
+    """A Python without the fix for CPython issue 128679 crashes here."""
+    ended = run(_BESIDE_ZLIB)
+    assert (ended.returncode, ended.stderr) == (0, "")
