@@ -30,6 +30,11 @@ from tests.support.workers import worker_count
 # Tests fork beside open channels, and no forked child uses gRPC.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
+# The tests' own clients, such as `urlopen` and grpcio's, would send even loopback
+# traffic to a proxy. `test_proxy_variables.py` tests miniet's clients without this.
+_EXEMPT = os.environ.get("no_proxy") or os.environ.get("NO_PROXY", "")
+os.environ["no_proxy"] = f"localhost,127.0.0.1,::1,{_EXEMPT}".rstrip(",")
+
 # Machines differ in speed, so Hypothesis must not fail a slow example.
 _UNHURRIED = settings(
     deadline=None,

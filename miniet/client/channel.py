@@ -1,21 +1,20 @@
 """Opens gRPC channels, plain or TLS, and explains why a connection fails."""
 
-import socket
 import ssl
 import threading
 from contextlib import suppress
 from pathlib import Path
 from traceback import walk_tb
-from typing import Any, cast
+from typing import Any
 
 import grpc
 
+from miniet.client.connections import connect, is_proxied_by_grpc
 from miniet.client.credentials import Credentials
 from miniet.client.endpoint import Endpoint
-from miniet.client.errors import ClientError
 from miniet.client.patched import grpc_timeout
+from miniet.client.tls_relay import relayed_channel
 
-_PROBE_TIMEOUT_S = 2.0
 _BACKOFF_S_MAX = 10.0
 _CLOSE_S_MAX = 0.1
 _LOCKING = "Condition.__enter__", "Condition.__exit__"
@@ -30,40 +29,32 @@ _OPTIONS: list[tuple[str, Any]] = [
 
 
 def open_channel(
-    endpoint: Endpoint, credentials: Credentials, *, has_fixed_window: bool = False
+    endpoint: Endpoint,
+    credentials: Credentials,
+    *,
+    has_fixed_window: bool = False,
+    has_own_certificates: bool = False,
 ) -> grpc.Channel:
     """Prepare a channel; its first call connects.
 
     Args:
         has_fixed_window: keep the flow-control window at 64 KiB. By default, gRPC
             enlarges it to several MiB on a fast connection.
+        has_own_certificates: miniet generated the certificates, so grpcio's own TLS
+            accepts them. Unlike the relay, it is unaffected by a test's mocks.
     Raises:
-        ClientError: a certificate file cannot be read. Without verification, also: the
-            server's certificate cannot be fetched.
+        ClientError: a certificate file cannot be read.
     """
     options = [*_OPTIONS, ("grpc.http2.bdp_probe", 0)] if has_fixed_window else _OPTIONS
     if not endpoint.is_tls:
         return grpc.insecure_channel(endpoint.address, options=options)
-    credentials.tls()  # raises a clear error if a file is wrong
-    trusted: bytes | None
-    if credentials.insecure_skip_tls_verify:
-        trusted, name = _shown_certificate(endpoint, credentials)
-        options = [*options, ("grpc.ssl_target_name_override", name)]
-    else:
-        # gRPC has its own CA certificates. Use the system's, as HTTP requests do.
-        path = credentials.cacert or ssl.get_default_verify_paths().cafile
-        trusted = Path(path).read_bytes() if path else None
-        if endpoint.path:
-            options = [*options, ("grpc.ssl_target_name_override", endpoint.host)]
-    shown = [
-        Path(path).read_bytes() if path else None
-        for path in (credentials.key, credentials.cert)
-    ]
-    return grpc.secure_channel(
-        endpoint.address,
-        grpc.ssl_channel_credentials(trusted, *shown),
-        options=options,
-    )
+    if not has_own_certificates:
+        return relayed_channel(endpoint, credentials.tls(), options)
+    files = credentials.cacert, credentials.key, credentials.cert
+    tls = grpc.ssl_channel_credentials(*(Path(each).read_bytes() for each in files))
+    if endpoint.path:
+        options = [*options, ("grpc.ssl_target_name_override", endpoint.host)]
+    return grpc.secure_channel(endpoint.address, tls, options=options)
 
 
 class Closer:
@@ -108,14 +99,18 @@ class Closer:
                     closing.join(_CLOSE_S_MAX)
 
 
-def wait_out_backoff(address: str) -> None:
+def wait_out_backoff(endpoint: Endpoint) -> None:
     """Wait until this process's grpcio clients can reach a server after an outage.
 
     Channels with default options share their connections, and the delay before the next
     attempt to reconnect. So if one client stayed open during the outage, even a new
     client fails until that delay has passed.
     """
-    with grpc.insecure_channel(address) as channel, suppress(grpc.RpcError):
+    # Any option, even the one that disables proxies, would end that sharing. If the
+    # other channels go to a proxy, they have no connection to the server to wait for.
+    if is_proxied_by_grpc(endpoint.host):
+        return
+    with grpc.insecure_channel(endpoint.address) as channel, suppress(grpc.RpcError):
         check = channel.unary_unary("/grpc.health.v1.Health/Check", None, None)
         check(b"", timeout=grpc_timeout(_BACKOFF_S_MAX), wait_for_ready=True)
 
@@ -128,7 +123,7 @@ def why_unreachable(endpoint: Endpoint, credentials: Credentials) -> str | None:
     """
     context = credentials.tls() if endpoint.is_tls else _any_certificate()
     try:
-        with _connect(endpoint, context) as connection:
+        with connect(endpoint, context) as connection:
             # A server that requires a client certificate reports this only after the
             # handshake, or just closes the connection.
             if endpoint.is_tls and not connection.recv(1) and not credentials.cert:
@@ -138,6 +133,8 @@ def why_unreachable(endpoint: Endpoint, credentials: Credentials) -> str | None:
         refused = f"the certificate of {endpoint.address} is not trusted: {reason}"
         if "mismatch" in reason:
             return f"{refused}; connect with a name in the certificate"
+        if "expired" in reason or "not yet valid" in reason:
+            return f"{refused}; replace it, or pass --insecure-skip-tls-verify"
         return f"{refused}; pass its CA certificate with --cacert=FILE"
     except ssl.SSLError as error:
         if "ALERT" in (error.reason or ""):  # only a TLS server sends alerts
@@ -146,9 +143,7 @@ def why_unreachable(endpoint: Endpoint, credentials: Credentials) -> str | None:
         pass  # the server may not speak TLS, or may not be running
     else:
         return None if endpoint.is_tls else _tls(endpoint)
-    if endpoint.is_tls and _speaks_plain_http(endpoint):
-        return f"{endpoint.address} does not use TLS; use http://{endpoint.address}"
-    return None
+    return _why_no_tls(endpoint) if endpoint.is_tls else None
 
 
 def _tls(endpoint: Endpoint) -> str:
@@ -165,38 +160,6 @@ def _certificate_wanted(endpoint: Endpoint) -> str:
     )
 
 
-def _connect(endpoint: Endpoint, context: ssl.SSLContext) -> ssl.SSLSocket:
-    return cast(ssl.SSLSocket, connect(endpoint, context))
-
-
-def connect(
-    endpoint: Endpoint,
-    context: ssl.SSLContext | None = None,
-    timeout_s: float = _PROBE_TIMEOUT_S,
-) -> socket.socket:
-    """Open a TCP or Unix connection, with TLS if there is a `context`.
-
-    Raises:
-        OSError: the connection or the handshake failed.
-    """
-    if not endpoint.path:
-        plain = socket.create_connection((endpoint.host, endpoint.port), timeout_s)
-    elif hasattr(socket, "AF_UNIX"):
-        plain = socket.socket(socket.AF_UNIX)
-    else:
-        raise OSError("this system has no Unix sockets")
-    try:
-        if endpoint.path:
-            plain.settimeout(timeout_s)
-            plain.connect(endpoint.path)
-        if context is None:
-            return plain
-        return context.wrap_socket(plain, server_hostname=endpoint.host)
-    except BaseException:
-        plain.close()
-        raise
-
-
 def _any_certificate() -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # without loading any CA
     context.check_hostname = False
@@ -204,39 +167,15 @@ def _any_certificate() -> ssl.SSLContext:
     return context
 
 
-def _speaks_plain_http(endpoint: Endpoint) -> bool:
+def _why_no_tls(endpoint: Endpoint) -> str | None:
+    """Return a message if the server cannot be reached, or responds in plaintext."""
+    address = endpoint.address
     try:
-        with connect(endpoint) as connection:
-            connection.sendall(b"GET /version HTTP/1.0\r\n\r\n")
-            return connection.recv(5) == b"HTTP/"
-    except OSError:
-        return False
-
-
-def _shown_certificate(
-    endpoint: Endpoint, credentials: Credentials
-) -> tuple[bytes, str]:
-    """Return the server's certificate as PEM, and a host name that it is valid for.
-
-    This implements --insecure-skip-tls-verify. gRPC cannot skip verification, so the
-    caller makes it trust this certificate and expect this name.
-    """
-    context = credentials.tls()
-    try:
-        with _connect(endpoint, context) as connection:
-            shown = connection.getpeercert(binary_form=True)
-        assert shown is not None  # every TLS server has one
-        text = ssl.DER_cert_to_PEM_cert(shown)
-        # Python parses only verified certificates, so connect again and trust this one.
-        context.load_verify_locations(cadata=text)
-        context.verify_mode = ssl.CERT_REQUIRED
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-        with _connect(endpoint, context) as connection:
-            parts = connection.getpeercert() or {}
-    except OSError as error:
-        reason = why_unreachable(endpoint, credentials)
-        message = f"cannot reach {endpoint.address}: {error.strerror or error}"
-        raise ClientError(reason or message, "UNAVAILABLE") from error
-    names = [str(name[1]) for name in parts.get("subjectAltName", ())]
-    names += [str(name[0][1]) for name in parts.get("subject", ())]
-    return text.encode(), names[0] if names else endpoint.host
+        connection = connect(endpoint)
+    except OSError as error:  # grpcio does not learn this from the relay
+        return f"cannot reach {address}: {error.strerror or error}"
+    with connection, suppress(OSError):
+        connection.sendall(b"GET /version HTTP/1.0\r\n\r\n")
+        if connection.recv(5) == b"HTTP/":
+            return f"{address} does not use TLS; use http://{address}"
+    return None

@@ -68,9 +68,10 @@ class Endpoint:
         if self.path:
             return True
         try:
-            return ip_address(self.host).is_loopback
+            address = ip_address(self.host)
         except ValueError:
             return self.host == "localhost"
+        return address.is_loopback or address.is_unspecified
 
     @property
     def address(self) -> str:

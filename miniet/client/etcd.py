@@ -443,6 +443,12 @@ class SharedClient(EtcdClient):
             )
         return super()._channel
 
+    def _open(self) -> grpc.Channel:
+        is_own = bool(self.credentials.cacert)  # only `tls=True` gives this client a CA
+        return open_channel(
+            self.endpoint, self.credentials, has_own_certificates=is_own
+        )
+
     def close(self) -> None:
         """Close the connection and every stream on it; the next call reconnects."""
         close_channel = self.detach()

@@ -1,7 +1,9 @@
 """Helpers for using grpcio while a test has patched the clock or threading."""
 
+import _thread
 import sys
 import time
+from collections.abc import Callable
 
 from miniet.clock import time as real_time
 from miniet.common.system import green_library
@@ -32,3 +34,15 @@ def check_threads(feature: str) -> None:
             f"under gevent, grpcio supports {feature} only after "
             "grpc.experimental.gevent.init_gevent(); call it after monkey-patching"
         )
+
+
+def start_system_thread(function: Callable[..., None], *arguments: object) -> None:
+    """Start a daemon thread that also runs while grpcio blocks all green threads."""
+    start = _thread.start_new_thread
+    match green_library():
+        case "gevent":
+            monkey = sys.modules["gevent.monkey"]
+            start = monkey.get_original("_thread", "start_new_thread")
+        case "eventlet":
+            start = sys.modules["eventlet.patcher"].original("_thread").start_new_thread
+    start(function, arguments)

@@ -5,7 +5,7 @@ from contextlib import closing, suppress
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException
 
-from miniet.client.channel import connect
+from miniet.client.connections import connect
 from miniet.client.credentials import Credentials
 from miniet.client.endpoint import Endpoint
 from miniet.client.errors import ClientError

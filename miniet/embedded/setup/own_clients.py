@@ -107,6 +107,7 @@ class OwnClients:
         """
         if self.had_outage and url.startswith("http:") and "grpc" in sys.modules:
             from miniet.client.channel import wait_out_backoff
+            from miniet.client.endpoint import Endpoint
 
-            wait_out_backoff(url.removeprefix("http://"))
+            wait_out_backoff(Endpoint.parse(url))
         self.had_outage = False

@@ -4,12 +4,12 @@ from collections.abc import Iterable
 from datetime import timedelta
 from math import inf
 from typing import Any
-from urllib.request import ProxyHandler, build_opener
 
 from google.protobuf.message import Message
 
 from miniet.client import SlowClient
 from miniet.client.calls import LONG_TIMEOUT_S, Event
+from miniet.client.connections import http_opener
 from miniet.client.watch import WatchStream
 from miniet.clock import to_seconds
 from miniet.embedded.cluster.member import Member
@@ -58,7 +58,7 @@ class EtcdCalls(SlowClient):
 
     def read_page(self, path: str) -> str:
         """Return the text of one of etcd's HTTP pages, such as `/debug/vars`."""
-        opener = build_opener(ProxyHandler({}))
+        opener = http_opener(self.endpoint)
         with opener.open(self.member.url + path, timeout=_PAGE_TIMEOUT_S) as page:
             return str(page.read().decode())
 

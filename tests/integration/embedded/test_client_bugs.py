@@ -8,7 +8,7 @@ from http.client import HTTPConnection
 import pytest
 
 from miniet.client import ClientError, EtcdClient, watcher_of
-from miniet.client.channel import connect
+from miniet.client.connections import connect
 from tests.support.served import wait_until
 
 

@@ -11,7 +11,9 @@ from urllib import request
 from urllib.error import HTTPError
 from urllib.parse import unquote, urlencode, urlsplit
 
+from miniet.client.connections import http_opener
 from miniet.client.credentials import NO_CREDENTIALS, Credentials
+from miniet.client.endpoint import Endpoint
 from miniet.diagnosis.evidence.errors import EvidenceError, LimitError
 from miniet.diagnosis.evidence.history.query_range import Row, rows_of
 
@@ -75,9 +77,9 @@ class Api:
         self.url = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}{path}"
         self.notes: list[str] = []
         self._needs_exact_names = False
-        self._opener = request.build_opener(
-            _NoRedirects, request.HTTPSHandler(context=tls.tls())
-        )
+        server = Endpoint(parts.hostname, parts.port or 0)
+        https = request.HTTPSHandler(context=tls.tls())
+        self._opener = http_opener(server, _NoRedirects(), https)
         self._headers = _checked(headers)
         if not _is_one_line(token):
             raise EvidenceError("the Prometheus token must be one line of ASCII text")
