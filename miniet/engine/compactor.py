@@ -39,9 +39,9 @@ class Compactor(Protocol):
 class PeriodicCompactor:
     """Keeps the revisions of the last `period_s` seconds.
 
-    The first compaction runs after one whole period. Later ones run once per period, or
-    once per hour if the period is longer. The current revision is sampled ten times as
-    often. Each compaction uses the revision that was sampled one period earlier.
+    Compactions run once per period, or once per hour if the period is longer. The
+    current revision is sampled ten times as often. Each compaction uses a sample that
+    is at least one period old, so the first one runs a period after the first sample.
     """
 
     def __init__(self, clock: Clock, period_s: float) -> None:
@@ -53,7 +53,7 @@ class PeriodicCompactor:
         # one retention period after it was taken. `record` drops all expired samples
         # except the newest.
         self._revisions: deque[tuple[float, int]] = deque()
-        self._last_s = self._wait_s = self._next_sample_s = 0.0
+        self._next_compaction_s = self._next_sample_s = 0.0
         self.reset()
 
     def record(self, current_revision: int) -> None:
@@ -65,9 +65,7 @@ class PeriodicCompactor:
 
     def reset(self) -> None:
         self._revisions.clear()
-        self._last_s = self._clock.monotonic_s()
-        self._wait_s = self._period_s
-        self._next_sample_s = self._last_s
+        self._next_compaction_s = self._next_sample_s = self._clock.monotonic_s()
 
     def step(self, current_revision: int, *, is_leader: bool) -> int | None:
         now_s = self._clock.monotonic_s()
@@ -76,13 +74,13 @@ class PeriodicCompactor:
         # Followers take samples too, so that a new leader already has them.
         self.record(current_revision)
         self._next_sample_s = now_s + self._pause_s
-        if not is_leader or now_s - self._last_s < self._wait_s:
+        expiry_s, revision = self._revisions[0]
+        if not is_leader or now_s < max(expiry_s, self._next_compaction_s):
             return None
-        return self._revisions[0][1]
+        return revision
 
     def succeeded(self, revision: int) -> None:
-        self._last_s = self._clock.monotonic_s()
-        self._wait_s = self._interval_s
+        self._next_compaction_s = self._clock.monotonic_s() + self._interval_s
 
 
 class RevisionCompactor:

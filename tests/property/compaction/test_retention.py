@@ -127,7 +127,7 @@ def test_periodic_compaction_forgets_the_revisions_from_before_a_reset():
     rig = engine_with_writes(5, clock=clock, compactor=PeriodicCompactor(clock, 100))
     rig.engine.step_auto_compaction()
     rig.engine.reset()
-    for seconds in (15, 90):
+    for seconds in (15, 100):
         clock.advance(seconds)
         rig.engine.step_auto_compaction()
         for _ in range(5):

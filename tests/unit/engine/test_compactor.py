@@ -1,5 +1,7 @@
 """When automatic compaction acts, and to which revision; the history is made up."""
 
+from math import ceil
+
 import pytest
 
 from miniet.clock import ManualClock
@@ -50,6 +52,34 @@ def test_periodic_compactor_waits_a_period_then_runs_every_interval(
     assert bench.run(period_s + 3 * interval_s) == [
         (period_s + count * interval_s, count * interval_s) for count in range(4)
     ]
+
+
+@pytest.mark.parametrize("is_reset", [False, True], ids=["startup", "reset"])
+@pytest.mark.parametrize("period_s", [1, 2, 5, 15, 300, HOUR_S, 3700, 2 * HOUR_S])
+def test_first_periodic_compaction_keeps_the_whole_retention(
+    period_s: float, is_reset: bool
+) -> None:
+    """As in a server, the first step comes a second after the start."""
+    bench = PeriodicBench(period_s)
+    if is_reset:
+        bench.run(period_s)
+        bench.compactor.reset()
+    start = bench.second
+    bench.clock.advance(1)
+    bench.second += 1
+    second, revision = bench.run(start + 2 * period_s + 1)[0]
+    assert second - revision >= period_s
+    # etcd compacts at its first sample after the period.
+    pause_s = min(period_s, HOUR_S) / 10
+    etcd_s = ceil(period_s / pause_s) * pause_s
+    assert second - start <= etcd_s + 2
+
+
+def test_follower_without_an_old_sample_does_not_compact_as_the_new_leader() -> None:
+    bench = PeriodicBench(100)
+    bench.clock.advance(500)
+    bench.second = 500
+    assert bench.run(600) == [(600, 500)]
 
 
 def test_failed_compaction_is_retried_at_the_next_sample() -> None:

@@ -250,7 +250,7 @@ MUTATIONS = (
     _compactor(
         name="engine/compact-newest",
         breaks="periodic compaction takes what is to be kept for the period",
-        old="        return self._revisions[0][1]\n",
+        old="        return revision\n",
         new="        return self._revisions[-1][1]\n",
     ),
     _compactor(
@@ -262,8 +262,8 @@ MUTATIONS = (
     _compactor(
         name="engine/compact-follower",
         breaks="a member that does not lead proposes compactions",
-        old="if not is_leader or now_s - self._last_s < self._wait_s:",
-        new="if now_s - self._last_s < self._wait_s:",
+        old="if not is_leader or now_s < max(expiry_s, self._next_compaction_s):",
+        new="if now_s < max(expiry_s, self._next_compaction_s):",
     ),
     _validation(
         name="engine/put-twice",
