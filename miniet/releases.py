@@ -16,8 +16,8 @@ the default flags:
 
 Sizes are bytes of Go structs on amd64, for the model of a Go etcd's memory.
 
-Source: etcd v3.4.23, v3.5.33, v3.6.14 and v3.7.1, run side by side; patch releases by
-their tags and change logs.
+Source: etcd v3.4.23, v3.5.33, v3.6.14 and v3.7.1, run side by side. A comment on each
+patch-level rule names its source, usually a pull request (PR) in etcd-io/etcd.
 """
 
 import re
@@ -167,6 +167,25 @@ _METRIC_MINORS = {
 }
 """Maps each metric that only some releases have to the minor releases that have it."""
 
+_OLD_CATCH_UP = "experimental-snapshot-catchup-entries"
+_FIRST_PATCHES: Mapping[str, Mapping[int, int]] = {
+    "experimental-watch-progress-notify-interval": {4: 11},  # PR 12216
+    "experimental-warning-apply-duration": {4: 16},  # PR 12448
+    "experimental-enable-lease-checkpoint-persist": {4: 20, 5: 2},  # PR 13508
+    "max-concurrent-streams": {4: 20, 5: 5},  # PR 14219
+    "experimental-compact-hash-check-enabled": {5: 5},  # issue 14039
+    "experimental-compact-hash-check-time": {5: 5},  # issue 14039
+    "listen-client-http-urls": {4: 25, 5: 8},  # PR 15589
+    "tls-max-version": {4: 25, 5: 8},  # PR 15483
+    "tls-min-version": {4: 25, 5: 8},  # PR 15483
+    "experimental-distributed-tracing-sampling-rate": {5: 11},  # PR 16951
+    _OLD_CATCH_UP: {5: 14},  # PR 17808
+    "experimental-stop-grpc-service-on-defrag": {5: 14},  # PR 17914
+    "experimental-compaction-sleep-interval": {5: 16},  # PR 18514
+    "etcd_disk_wal_write_duration_seconds": {5: 15},  # PR 18174
+}
+"""For a flag or metric that came in a patch release: the first patch, by minor."""
+
 _GATE_OF_FLAG = {
     "initial-corrupt-check": "InitialCorruptCheck",
     "enable-lease-checkpoint": "LeaseCheckpoint",
@@ -294,8 +313,9 @@ class Release:
     """Keys deleted exactly at the revision of a compaction stay in the index until the
     next compaction, so that watchers from that revision see the deletion."""
     names_corrupt_member: bool = False
-    """A CORRUPT alarm names the member with the wrong data. Earlier releases name
-    member 0."""
+    """A CORRUPT alarm names the member with the wrong data, instead of member 0."""
+    hashes_compact_revision: bool = False
+    """HashKV works for the compact revision, even without a cached hash."""
     keeps_compaction_hashes: bool = False
     """HashKV also works for the revisions of the last ten compactions.
 
@@ -313,12 +333,12 @@ class Release:
     """
     counts_nested_puts: bool = False
     """Puts in nested txns count toward the space quota."""
+    progress_needs_watcher: bool = False
+    """A progress request gets no response on a stream without watchers."""
     drops_early_progress_requests: bool = False
-    """A progress request gets no response while the stream has an unsynced watcher.
-
-    That is a watcher that has undelivered events or waits for a future revision.
-    Earlier releases respond to every progress request.
-    """
+    """A progress request gets no response while the stream has an unsynced watcher."""
+    progress_waits_for_start: bool = False
+    """For progress, a watcher that waits for a future revision counts as unsynced."""
     refuses_negative_watches: bool = False
     """A watch that starts at a negative revision is rejected.
 
@@ -561,15 +581,17 @@ class Release:
     def has_flag(self, name: str) -> bool:
         """Return whether this release has an etcd flag, given without dashes.
 
-        Returns True for any name that the table does not list, even if no release has
-        it.
+        Returns True for any name that no table lists, even if no release has it.
         """
-        minors = _FLAG_MINORS.get(name)
-        return minors is None or self.minor in minors
+        return self._has(name, _FLAG_MINORS.get(name))
 
     def has_metric(self, name: str) -> bool:
         """Return whether this release exports `name`, one of miniet's etcd metrics."""
-        minors = _METRIC_MINORS.get(name)
+        return self._has(name, _METRIC_MINORS.get(name))
+
+    def _has(self, name: str, minors: range | None) -> bool:
+        if first := _FIRST_PATCHES.get(name, {}).get(self.minor):
+            return self.patch >= first
         return minors is None or self.minor in minors
 
     def successor_of(self, name: str) -> str:
@@ -613,10 +635,10 @@ _GATES = (
 _CHANGES = (
     _Change({4: 0}, {"tells_space_in_use": True}),
     _Change({4: 0}, {"leaks_follower_leases": True}),
-    _Change({4: 6}, {"leaks_follower_leases": False}),
-    _Change({4: 35, 5: 17}, {"leaks_watch_goroutines": False}),
-    _Change({4: 10}, {"watch_channel_slots": 128}),
-    _Change({4: 19, 5: 0}, {"go": "1.16"}),
+    _Change({4: 6}, {"leaks_follower_leases": False}),  # PR 11731
+    _Change({4: 35, 5: 17}, {"leaks_watch_goroutines": False}),  # PR 18784
+    _Change({4: 10}, {"watch_channel_slots": 128}),  # PR 11987
+    _Change({4: 19, 5: 0}, {"go": "1.16"}),  # PR 14136
     _Change({5: 0}, {"program_bytes": 20_700 * 1024}),
     _Change(
         {5: 0},
@@ -628,10 +650,8 @@ _CHANGES = (
             "has_auth_status": True,
             "reads_members_linearizably": True,
             "stores_raft_state": True,
-            "names_sockets_freely": True,
             "alarm_answers_have_header": True,
             "logs_json": True,
-            "sends_snapshots_of_learners": True,
         },
     ),
     _Change(
@@ -643,19 +663,18 @@ _CHANGES = (
             "lease_element_bytes": 40,
         },
     ),
-    _Change({4: 25, 5: 8}, {"go": "1.19"}),
+    _Change({4: 25, 5: 8}, {"go": "1.19"}),  # PR 15651
     _Change({5: 0}, {"logs_plaintext_passwords": False}),
-    _Change({4: 25, 5: 8}, {"validates_permission_ranges": True}),
-    _Change({4: 42, 5: 28, 6: 11}, {"authorizes_nested_txns": True}),
-    _Change({4: 44, 5: 30, 6: 11}, {"authorizes_txn_put_options": True}),
-    # The first 3.4 patch with this change is unknown; it may be later than 3.4.24.
-    # 3.4.23 is the last one known to lack the change.
-    _Change({4: 24, 5: 0}, {"ignores_token_of_login": True}),
-    _Change({4: 26, 5: 9}, {"guards_lease_keys": True}),
-    _Change(
+    _Change({4: 25, 5: 8}, {"validates_permission_ranges": True}),  # PR 15619
+    _Change({4: 42, 5: 28, 6: 9}, {"authorizes_nested_txns": True}),  # CVE-2026-33343
+    _Change({4: 44, 5: 30, 6: 11}, {"authorizes_txn_put_options": True}),  # PR 21687
+    _Change({4: 28, 5: 0}, {"ignores_token_of_login": True}),  # PR 16826
+    _Change({4: 28, 5: 0}, {"sends_snapshots_of_learners": True}),  # PR 16990
+    _Change({4: 26, 5: 9}, {"guards_lease_keys": True}),  # PR 15815
+    _Change(  # CVE-2026-33413, PR 14663
         {4: 42, 5: 28, 6: 0}, {"status_caller": "root", "leadership_caller": "root"}
     ),
-    _Change(
+    _Change(  # CVE-2026-33413
         {4: 42, 5: 28, 6: 9},
         {
             "list_caller": "root",
@@ -663,17 +682,23 @@ _CHANGES = (
             "guards_leases": True,
         },
     ),
-    _Change({4: 43, 5: 29, 6: 10}, {"list_caller": "user"}),
-    _Change({4: 45, 5: 32, 6: 12}, {"status_caller": "user"}),
-    _Change({5: 30, 6: 11}, {"adds_members_with_quorum": True}),
-    _Change({5: 8}, {"file_step_bytes": 16 << 20}),
-    _Change({5: 10}, {"keeps_compaction_hashes": True}),
-    _Change({4: 29, 5: 0}, {"health_has_reason": True}),
-    _Change({4: 29, 5: 0}, {"health_commits_v2_entry": False}),
-    _Change({4: 29, 5: 11}, {"has_probes": True}),
-    _Change({5: 14}, {"catch_up_flag": "experimental-snapshot-catchup-entries"}),
-    _Change({4: 34, 5: 16, 6: 0}, {"keeps_deletes_at_compaction": True}),
-    _Change({4: 34, 5: 16}, {"go": "1.22"}),
+    _Change({4: 43, 5: 29, 6: 10}, {"list_caller": "user"}),  # PR 21550
+    _Change({5: 32, 6: 12}, {"status_caller": "user"}),  # PR 21815
+    _Change({5: 30, 6: 11}, {"adds_members_with_quorum": True}),  # PR 21669
+    _Change({4: 24, 5: 8}, {"file_step_bytes": 16 << 20}),  # PR 15222
+    _Change({4: 22, 5: 5}, {"names_corrupt_member": True}),  # PR 14272
+    _Change({4: 23, 5: 7}, {"names_corrupt_member": False}),  # PR 14852
+    _Change({5: 5}, {"keeps_compaction_hashes": True}),  # issue 14039
+    _Change({4: 27, 5: 10}, {"hashes_compact_revision": True}),  # PR 16048
+    _Change({4: 29, 5: 0}, {"health_has_reason": True}),  # tag v3.4.29
+    _Change({4: 29, 5: 0}, {"health_commits_v2_entry": False}),  # tag v3.4.29
+    _Change({4: 29, 5: 11}, {"has_probes": True}),  # PR 17039
+    _Change({5: 13}, {"names_sockets_freely": True}),  # PR 15940
+    _Change({4: 25, 5: 8}, {"progress_needs_watcher": True}),  # PR 15695
+    _Change({4: 31, 5: 13}, {"drops_early_progress_requests": True}),  # PR 17566
+    _Change(_FIRST_PATCHES[_OLD_CATCH_UP], {"catch_up_flag": _OLD_CATCH_UP}),
+    _Change({4: 34, 5: 16, 6: 0}, {"keeps_deletes_at_compaction": True}),  # PR 18474
+    _Change({4: 34, 5: 16}, {"go": "1.22"}),  # PR 18550
     _Change(
         {6: 0},
         {
@@ -681,7 +706,7 @@ _CHANGES = (
             "memory_snapshot_count": 100,
             "stalls_after_snapshot": True,
             "catch_up_flag": "snapshot-catchup-entries",
-            "old_catch_up_flag": "experimental-snapshot-catchup-entries",
+            "old_catch_up_flag": _OLD_CATCH_UP,
             "has_default_mode_in_file": True,
             "tree_item_bytes": 8,
             "remembers_file_length": True,
@@ -699,13 +724,13 @@ _CHANGES = (
             "names_corrupt_member": True,
         },
     ),
-    _Change({5: 33, 6: 0}, {"program_bytes": 23_700 * 1024}),
-    _Change({4: 38, 5: 22, 6: 2}, {"drops_early_progress_requests": True}),
-    _Change({4: 38, 5: 23, 6: 5}, {"go": "1.24"}),
-    _Change({4: 38, 5: 24, 6: 6}, {"refuses_negative_watches": True}),
-    _Change({6: 9}, {"shares_history": False}),
-    _Change({5: 33, 6: 14}, {"returns_write_buffers": True}),
-    _Change({5: 33, 6: 14, 7: 1}, {"counts_nested_puts": True}),
+    _Change({5: 33, 6: 0}, {"program_bytes": 23_700 * 1024}),  # measured on v3.5.33
+    _Change({4: 38, 5: 22, 6: 2}, {"progress_waits_for_start": True}),  # PR 20290
+    _Change({4: 38, 5: 23, 6: 5}, {"go": "1.24"}),  # PR 20665
+    _Change({4: 38, 5: 24, 6: 6}, {"refuses_negative_watches": True}),  # PR 20709
+    _Change({6: 9}, {"shares_history": False}),  # PR 21443
+    _Change({5: 33, 6: 14}, {"returns_write_buffers": True}),  # PR 22153
+    _Change({5: 33, 6: 14, 7: 1}, {"counts_nested_puts": True}),  # PR 22167
     _Change(
         {7: 0},
         {

@@ -102,6 +102,7 @@ class Store(KeySpace):
     ) -> None:
         super().__init__(backend, lessor, release, returns_views, loads_like_etcd)
         self._keeps_hashes = release.keeps_compaction_hashes
+        self._hashes_compacted = release.hashes_compact_revision
         self.compactions_total = 0
         self.compaction_deleted_total = 0
         self.reset()
@@ -275,9 +276,8 @@ class Store(KeySpace):
         """Return the hash of the history up to `revision` (0: the current one).
 
         Raises:
-            CompactedError: `revision` is above 0 and compacted. In releases without
-                `keeps_compaction_hashes`, the compact revision itself counts as
-                compacted.
+            CompactedError: `revision` is above 0, compacted, and has no cached hash.
+                Without `hashes_compact_revision`, that includes the compact revision.
             FutureRevisionError: `revision` is above the current one.
         """
         return finish(self.hash_steps(revision))
@@ -302,7 +302,7 @@ class Store(KeySpace):
             if known.revision == revision:
                 known.current_revision = self.current_revision
                 return known
-        if 0 < revision < self.compact_revision + (not self._keeps_hashes):
+        if 0 < revision < self.compact_revision + (not self._hashes_compacted):
             raise CompactedError(revision, self.compact_revision)
         if revision > self.current_revision:
             raise FutureRevisionError(revision, self.current_revision)

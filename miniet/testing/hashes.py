@@ -9,11 +9,11 @@ from miniet.testing.model import Model
 def expected_hash(model: Model, revision: int, actual: Outcome) -> Outcome:
     """Return the expected HashKV response. Where releases differ, accept `actual`.
 
-    Releases differ for a request at exactly the revision of a compaction. Releases
-    before 3.5.10 reject it. Later releases may return the hash that they cached during
+    Releases differ for a request at exactly the revision of a compaction. Old patch
+    releases reject it. From 3.5.5 on, etcd may return the hash that it cached during
     that compaction, which covers the revisions since the preceding compaction.
 
-    The later releases look in the cache before they interpret revision 0 as the current
+    These releases look in the cache before they interpret revision 0 as the current
     revision. So after `Compact(0)`, a request for revision 0 gets the cached hash,
     which covers no records.
     """

@@ -61,12 +61,11 @@ class WatchStream:
     """
 
     __slots__ = (
-        "_drops_early_requests",
         "_host",
         "_is_closed",
         "_next_watch_id",
         "_outbox",
-        "_refuses_negative",
+        "_release",
         "_watchers",
         "call",
         "fragment_bytes",
@@ -83,8 +82,7 @@ class WatchStream:
         tick_interval_s: float,
     ) -> None:
         self._host = host
-        self._drops_early_requests = release.drops_early_progress_requests
-        self._refuses_negative = release.refuses_negative_watches
+        self._release = release
         self._outbox = outbox
         # Responses of this size or more are split, for watchers with `fragment`.
         self.fragment_bytes = fragment_bytes
@@ -127,7 +125,7 @@ class WatchStream:
         way, except in etcd releases that reject it immediately.
         """
         self._refuse_if_closed()
-        if self._refuses_negative and request.start_revision < 0:
+        if self._release.refuses_negative_watches and request.start_revision < 0:
             self.refuse_create(CancelReason.NEGATIVE_START)
             return
         watcher = Watcher(request, self._free_watch_id(request.watch_id), self._outbox)
@@ -174,12 +172,12 @@ class WatchStream:
         the client must repeat the request.
         """
         self._refuse_if_closed()
+        if self._release.progress_needs_watcher and not self._watchers:
+            return
         revision = self._host.current_revision
-        if not self._drops_early_requests:
+        if not self._release.drops_early_progress_requests:
             self._outbox.request_progress(revision)
-        elif self._watchers and all(
-            watcher.has_all(revision) for watcher in self._watchers.values()
-        ):
+        elif all(map(self._may_get_progress, self._watchers.values())):
             self._outbox.put(WatchResponse(STREAM_WATCH_ID, revision))
 
     def tick_progress(self) -> None:
@@ -189,16 +187,16 @@ class WatchStream:
         room.
         """
         revision = self._host.current_revision
-        # etcd releases differ on watchers whose start revision is in the future.
-        # Releases with `drops_early_progress_requests` skip them; the others notify
-        # them.
-        up_to = revision if self._drops_early_requests else _UNBOUNDED
         for watcher in self._watchers.values():
             if not watcher.progress_notify:
                 continue
-            if not watcher.had_events and watcher.has_all(up_to):
+            if not watcher.had_events and self._may_get_progress(watcher):
                 watcher.send(revision, None)
             watcher.had_events = False
+
+    def _may_get_progress(self, watcher: Watcher) -> bool:
+        waits = self._release.progress_waits_for_start
+        return watcher.has_all(self._host.current_revision if waits else _UNBOUNDED)
 
     def take(
         self,

@@ -229,17 +229,20 @@ class EngineTarget:
             f"HashKV has cached hashes for the compactions at {store.hashed_revisions}"
             f", not {known}: only one that ran without a restart has hashed all records"
         )
+        is_compact_revision = revision == self.model.compact_revision
+        is_answered = revision in known or (
+            is_compact_revision and self.release.hashes_compact_revision
+        )
         try:
             found = store.hash_by_revision(revision)
         except RequestError:
-            is_answered = revision == self.model.compact_revision or revision in known
-            assert not (is_answered and self.release.keeps_compaction_hashes), (
+            assert not is_answered, (
                 f"HashKV refuses revision {revision}, that of a recent compaction"
             )
             raise
-        assert self.release.keeps_compaction_hashes or (
-            revision != self.model.compact_revision
-        ), f"HashKV accepts the compaction revision {revision}, unlike this release"
+        assert is_answered or not is_compact_revision, (
+            f"HashKV accepts the compaction revision {revision}, unlike this release"
+        )
         current = self.model.revision
         _require_equal("the hashed revision", found.revision, revision or current)
         _require_equal("HashKV's current revision", found.current_revision, current)

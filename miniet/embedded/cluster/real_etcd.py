@@ -64,7 +64,7 @@ def etcd_flags(path: str, settings: Mapping[str, Any]) -> list[str]:
         if release.has_flag(name) and FLAG_OF_NAME[name].section != OWN_SECTION:
             flags.append(flag)
         elif name != "emulate":
-            raise UnsupportedError(f"etcd {release.line} has no flag --{name}")
+            raise UnsupportedError(f"etcd {release.name} has no flag --{name}")
     return flags
 
 

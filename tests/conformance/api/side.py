@@ -260,11 +260,13 @@ class Side:
         progress = rpc_pb2.WatchProgressRequest()
         self._streams[stream].send(rpc_pb2.WatchRequest(progress_request=progress))
         asked = self._watchers[stream].values()
-        is_answered = not self.target.release.drops_early_progress_requests or (
-            bool(asked)
-            and all(
-                each is not None and each.start_revision <= revision for each in asked
-            )
+        release = self.target.release
+        has_lost = None in asked
+        has_future = any(each and each.start_revision > revision for each in asked)
+        is_answered = not (
+            (release.progress_needs_watcher and not asked)
+            or (release.drops_early_progress_requests and has_lost)
+            or (release.progress_waits_for_start and has_future)
         )
         while is_answered:
             said = self._read(stream)

@@ -175,7 +175,9 @@ def test_hash_kv_rejects_compacted_and_future_revisions(server: Target) -> None:
     refused = [hash_kv(server, revision) for revision in (1, 2, 5)]
     assert refused == [COMPACTED, COMPACTED, FUTURE_REVISION]
     at_compaction = hash_kv(server, 3)
-    assert (at_compaction != COMPACTED) == server.release.keeps_compaction_hashes
+    release = server.release
+    is_answered = release.keeps_compaction_hashes or release.hashes_compact_revision
+    assert (at_compaction != COMPACTED) == is_answered
     assert hash_kv(server, 4) == hash_kv(server, 0)
 
 

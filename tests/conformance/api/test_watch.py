@@ -281,7 +281,10 @@ def test_etcd_version_decides_whether_an_early_progress_request_is_dropped(
     stream.request_progress()
     # Whatever comes first: the answer, or that to the next request.
     stream.create(key=b"a", watch_id=7)
-    is_dropped = server.release.drops_early_progress_requests
+    release = server.release
+    is_dropped = (
+        release.progress_waits_for_start if start else release.progress_needs_watcher
+    )
     assert stream.receive().watch_id == (7 if is_dropped else -1)
 
 

@@ -149,7 +149,7 @@ def test_etcd_binary_option_runs_supported_tests_and_skips_others_with_a_reason(
             "SKIPPED *a real etcd has no statistics()*",
             "SKIPPED *which inspect() needs",
             "SKIPPED *dump() cannot bypass the authentication*",
-            f"SKIPPED *etcd {release} has no flag --memory-trace",
+            f"SKIPPED *etcd {release}.* has no flag --memory-trace",
             f"SKIPPED *the test needs etcd 3.5, not {release}",
             "*- End of the log of etcd (127.0.0.1:*, running) -*",
         ]

@@ -1,7 +1,11 @@
+from contextlib import suppress
+
 import pytest
 
 from miniet.mvcc import CompactedError, FutureRevisionError, Store
 from miniet.mvcc.hash import add_records
+from miniet.releases import release_of
+from tests.support.memory_backend import MemoryBackend
 from tests.support.stores import (
     compact,
     delete,
@@ -85,6 +89,39 @@ def test_hash_rejects_compacted_and_future_revisions() -> None:
             store.hash_by_revision(revision)
     with pytest.raises(FutureRevisionError):
         store.hash_by_revision(14)
+
+
+def compacted_revisions_with_a_hash(store: Store) -> list[int]:
+    found = []
+    for revision in range(1, store.compact_revision + 1):
+        with suppress(CompactedError):
+            found.append(store.hash_by_revision(revision).revision)
+    return found
+
+
+@pytest.mark.parametrize(
+    ("version", "running", "restarted"),
+    [
+        ("3.4.26", [], []),
+        ("3.4.27", [5], [5]),
+        ("3.5.4", [], []),
+        ("3.5.5", [3, 5], []),
+        ("3.5.9", [3, 5], []),
+        ("3.5.10", [3, 5], [5]),
+    ],
+)
+def test_patch_release_decides_which_compactions_have_a_hash(
+    version: str, running: list[int], restarted: list[int]
+) -> None:
+    release, backend = release_of(version), MemoryBackend()
+    store = new_store(backend, release=release)
+    real_server_history(store)
+    compact(store, 3)
+    compact(store, 5)
+    assert compacted_revisions_with_a_hash(store) == running
+    backend.commit()
+    store = new_store(backend.crashed(), release=release)
+    assert compacted_revisions_with_a_hash(store) == restarted
 
 
 def test_negative_revision_returns_the_hash_of_an_empty_store() -> None:

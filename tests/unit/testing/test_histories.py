@@ -371,7 +371,7 @@ def test_removing_a_grant_from_a_history_removes_the_uses_of_its_lease():
 @pytest.mark.parametrize(
     ("revision", "actual", "is_accepted"),
     [
-        (4, Reason.COMPACTED, True),  # before 3.5.10
+        (4, Reason.COMPACTED, True),  # before 3.5.5
         (3, Reason.COMPACTED, True),  # not remembered
         (5, Reason.COMPACTED, False),
         (6, Reason.COMPACTED, False),

@@ -3,6 +3,7 @@ from typing import Any
 import pytest
 
 from miniet.mvcc import Event, EventType
+from miniet.releases import release_of
 from miniet.watch import (
     CancelReason,
     EventBatch,
@@ -387,6 +388,25 @@ def test_progress_request_waits_for_unsynced_watchers(rig: Rig, client: Client) 
     client.drain()
     assert [response.revision for response in client.progress] == [4]
     assert len(client.changes(0)) == 3
+
+
+@pytest.mark.parametrize(
+    ("start_revision", "last_answering", "first_silent"),
+    [(None, "3.5.7", "3.5.8"), (2, "3.5.12", "3.5.13"), (99, "3.5.21", "3.5.22")],
+    ids=["no watcher", "unsynced watcher", "future watcher"],
+)
+def test_patch_release_decides_whether_a_progress_request_is_answered(
+    start_revision: int | None, last_answering: str, first_silent: str
+) -> None:
+    for version, revisions in (last_answering, [4]), (first_silent, []):
+        rig = Rig(release=release_of(version))
+        client = rig.client()
+        rig.put_many(b"a", 3)
+        if start_revision is not None:
+            client.create(b"a", start_revision=start_revision)
+        client.stream.request_progress()
+        client.drain()
+        assert [response.revision for response in client.progress] == revisions
 
 
 def test_progress_request_waits_for_victims() -> None:

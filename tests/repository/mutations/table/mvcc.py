@@ -232,7 +232,7 @@ MUTATIONS = (
     _store(
         name="mvcc/hash-at-compact-revision",
         breaks="the hash of a compacted revision is answered",
-        old="if 0 < revision < self.compact_revision + (not self._keeps_hashes):",
+        old="if 0 < revision < self.compact_revision + (not self._hashes_compacted):",
         new="if 0 < revision < self.compact_revision:",
     ),
     _key_space(

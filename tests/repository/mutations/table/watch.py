@@ -205,8 +205,8 @@ MUTATIONS = (
     _stream(
         name="watch/progress-of-unsynced",
         breaks="progress is notified to a watcher that is behind",
-        old="if not watcher.had_events and watcher.has_all(up_to):",
-        new="if not watcher.had_events and watcher.start_revision <= up_to:",
+        old="if not watcher.had_events and self._may_get_progress(watcher):",
+        new="if not watcher.had_events:",
     ),
     Mutation(
         name="watch/range-end-inclusive",
