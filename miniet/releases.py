@@ -515,6 +515,8 @@ class Release:
     `protojson` also accepts URL-safe and unpadded base64, but line breaks only at some
     lengths. Earlier releases accept only the standard form, with any line breaks.
     """
+    has_gateway_v2_errors: bool = False
+    """Whether the JSON gateway's errors have only the fields `code` and `message`."""
     limits_range_in_key_order: bool = False
     """Whether a range sorted by ascending key reads only up to its limit.
 
@@ -717,6 +719,7 @@ _CHANGES = (
             "lowers_cluster_version": False,
             "has_storage_version": True,
             "reads_protojson": True,
+            "has_gateway_v2_errors": True,
             "feature_gates": _GATES,
             "cancels_any_downgrade": True,
             "maps_errors_of_file_calls": True,

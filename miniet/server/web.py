@@ -63,7 +63,10 @@ class Web:
         self._access = Access(config.cors, config.allowed_hosts, rejects_names)
         self._status_routes = self._client_routes = pages.routes()
         if config.enable_grpc_gateway:
-            gateway = Gateway(calls, config.receive_bytes_max, config.max_txn_ops)
+            exact = config.release if config.emulates_exactly else None
+            gateway = Gateway(
+                calls, config.receive_bytes_max, config.max_txn_ops, exact
+            )
             self._client_routes = {**self._status_routes, **gateway.routes()}
 
     def serve(self, clients: Clients, *, only_status: bool) -> HttpProtocol:

@@ -17,6 +17,7 @@ from typing import Any, Final, cast
 from miniet.common.terminal import get_logger
 from miniet.engine.errors import StoppedError
 from miniet.errors import RequestError
+from miniet.releases import Release
 from miniet.server.gateway.json_reader import (
     MalformedJsonError,
     read_all,
@@ -124,6 +125,40 @@ class GatewayCall:
             self._request.cancel_if_client_leaves()
 
 
+class _Errors:
+    """Builds error responses with the JSON fields of one etcd release, or of all."""
+
+    def __init__(self, release: Release | None) -> None:
+        self._has_v1_fields = release is None or not release.has_gateway_v2_errors
+        self._has_v2_fields = release is None or release.has_gateway_v2_errors
+
+    def response(self, status: Status) -> Response:
+        code, text = status.code, status.message
+        headers = (("WWW-Authenticate", text),) if code is Code.UNAUTHENTICATED else ()
+        old = {"error": text} if self._has_v1_fields else {}
+        body = to_string({**old, "code": code, "message": text})
+        return Response(body.encode(), _JSON, HTTP_STATUSES[code], headers)
+
+    def stream_response(self, status: Status) -> Response:
+        return Response(self.line(status), _JSON, HTTP_STATUSES[status.code])
+
+    def stopped_response(self, calls: MethodCalls) -> Response | None:
+        """Return the response to a call ended by shutdown, or None to let it finish."""
+        status = calls.status_of(StoppedError())
+        if not calls.is_unary:
+            return self.stream_response(status)
+        return self.response(status) if calls.method.is_endless else None
+
+    def line(self, status: Status) -> bytes:
+        """Build the last line of a stream that fails."""
+        code, http = status.code, HTTP_STATUSES[status.code]
+        error: dict[str, object] = {"code": code} if self._has_v2_fields else {}
+        error["message"] = status.message
+        if self._has_v1_fields:
+            error |= {"grpc_code": code, "http_code": http, "http_status": http.phrase}
+        return f"{to_string({'error': error})}\n".encode()
+
+
 class Gateway:
     """The routes of the JSON gateway.
 
@@ -131,6 +166,7 @@ class Gateway:
         calls: the calls of each method, by gRPC path; shared with the gRPC transport.
         receive_bytes_max: largest message accepted from a client.
         txn_ops_max: most operations allowed in a txn; see `read_all`.
+        exact_release: errors have only this release's fields; with None, those of all.
     """
 
     def __init__(
@@ -138,7 +174,9 @@ class Gateway:
         calls: Mapping[str, MethodCalls],
         receive_bytes_max: int,
         txn_ops_max: int | None = None,
+        exact_release: Release | None = None,
     ) -> None:
+        self._errors = _Errors(exact_release)
         self._unary = partial(_unary, txn_ops_max=txn_ops_max)
         self._calls = calls
         self._workers = Workers(1)
@@ -153,19 +191,20 @@ class Gateway:
     def routes(self) -> Routes:
         """Return the routes of all methods, and one for all other paths."""
         routes = {PREFIX: self._route(_not_found), OLD_PREFIX: self._route(_not_found)}
+        errors, stream = self._errors, partial(_stream, self._errors)
         for grpc_path, paths in PATHS.items():
             calls = self._calls.get(grpc_path)
             if calls is None:
                 continue
             is_unary = calls.method.kind is Kind.UNARY
             handler = partial(
-                self._unary if is_unary else _stream, calls, self._workers, self._pacer
+                self._unary if is_unary else stream, calls, self._workers, self._pacer
             )
-            error_response = _error_response if is_unary else _stream_error_response
+            error_response = errors.response if is_unary else errors.stream_response
             route = replace(
                 self._route(handler),
                 is_endless=calls.method.is_endless,
-                stopped=_stopped_response(calls),
+                stopped=errors.stopped_response(calls),
                 too_large=error_response(self._too_large),
                 unread_s_max=None if calls.method.is_endless else BACKUP_UNREAD_S_MAX,
             )
@@ -175,7 +214,7 @@ class Gateway:
 
     def _route(self, handler: Any) -> Route:
         return Route(
-            handler=partial(_respond, handler),
+            handler=partial(_respond, self._errors, handler),
             methods=None,
             seconds_max=None,
             body_bytes_max=self._body_bytes_max,
@@ -183,12 +222,12 @@ class Gateway:
         )
 
 
-async def _respond(handler: Any, request: Request) -> Response:
+async def _respond(errors: _Errors, handler: Any, request: Request) -> Response:
     """Run `handler` with a new `GatewayCall`; turn a `CallError` into a response."""
     try:
         return cast(Response, await handler(GatewayCall(request), request))
     except CallError as error:
-        return _error_response(error.status)
+        return errors.response(error.status)
 
 
 async def _not_found(call: GatewayCall, request: Request) -> Response:
@@ -260,6 +299,7 @@ async def _convert(
 
 
 async def _stream(
+    errors: _Errors,
     calls: MethodCalls,
     workers: Workers,
     pacer: Pacer,
@@ -278,12 +318,12 @@ async def _stream(
     try:
         first = await _next(lines, call)
     except CallError as error:
-        return _stream_error_response(error.status)
-    return Response(_from(first, lines, call), _JSON, headers=_HEADERS)
+        return errors.stream_response(error.status)
+    return Response(_from(first, lines, call, errors), _JSON, headers=_HEADERS)
 
 
 async def _from(
-    line: bytes, lines: AsyncGenerator[bytes], call: GatewayCall
+    line: bytes, lines: AsyncGenerator[bytes], call: GatewayCall, errors: _Errors
 ) -> AsyncGenerator[bytes]:
     """Yield `line`, then the remaining `lines`; an error becomes the last line."""
     async with aclosing(lines):
@@ -292,7 +332,7 @@ async def _from(
                 yield line
                 line = await _next(lines, call)
         except CallError as error:
-            yield _error_line(error.status)
+            yield errors.line(error.status)
 
 
 async def _next(lines: AsyncGenerator[bytes], call: GatewayCall) -> bytes:
@@ -408,35 +448,3 @@ def _status(error: Exception, calls: MethodCalls) -> Status:
 def _check_method(request: Request) -> None:
     if request.method != "POST":
         raise CallError(Code.UNIMPLEMENTED, "Method Not Allowed")
-
-
-def _error_response(status: Status) -> Response:
-    code, text = status.code, status.message
-    headers = (("WWW-Authenticate", text),) if code is Code.UNAUTHENTICATED else ()
-    body = to_string({"error": text, "code": code, "message": text})
-    return Response(body.encode(), _JSON, HTTP_STATUSES[code], headers)
-
-
-def _stream_error_response(status: Status) -> Response:
-    return Response(_error_line(status), _JSON, HTTP_STATUSES[status.code])
-
-
-def _stopped_response(calls: MethodCalls) -> Response | None:
-    """Return the response to a call ended by shutdown, or None to let it finish."""
-    status = calls.status_of(StoppedError())
-    if not calls.is_unary:
-        return _stream_error_response(status)
-    return _error_response(status) if calls.method.is_endless else None
-
-
-def _error_line(status: Status) -> bytes:
-    """Build a stream's final error line, with the JSON fields of every etcd release."""
-    http_status = HTTP_STATUSES[status.code]
-    error = {
-        "grpc_code": status.code,
-        "http_code": http_status,
-        "code": status.code,
-        "message": status.message,
-        "http_status": http_status.phrase,
-    }
-    return f"{to_string({'error': error})}\n".encode()

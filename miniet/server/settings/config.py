@@ -270,7 +270,7 @@ class Config(Settings):
         """Whether `emulate` was set.
 
         If it was not set, the server keeps the cluster version of existing data, and
-        also supports the flags and metrics of older releases.
+        also supports the flags, metrics and gateway error fields of older releases.
         """
         return not isinstance(self.emulate, Implied)
 

@@ -13,8 +13,6 @@ ANSWER_SECONDS_MAX = 20.0
 
 _OWN = {"cluster_id", "member_id", "raft_term", "memberID"}
 """Numbers that each server has of its own."""
-_MORE_OF_ERRORS = {"error", "grpc_code", "http_code", "http_status"}
-"""What miniet keeps of the errors of earlier releases."""
 
 
 class Gateway:
@@ -62,10 +60,7 @@ def shared(document: Any) -> Any:
         return [shared(each) for each in document]
     if not isinstance(document, dict):
         return document
-    is_error = "error" in document and "message" in document
-    left_out = _MORE_OF_ERRORS if is_error or "grpc_code" in document else set()
     return {
         name: "own" if name in _OWN else shared(value)
         for name, value in document.items()
-        if name not in left_out
     }

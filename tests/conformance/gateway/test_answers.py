@@ -24,7 +24,7 @@ def gateways(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Gateway]
     directory = tmp_path_factory.mktemp("gateways")
     binary = find_binary("etcd", "3.6")
     with (
-        running(MINIET, directory) as ours,
+        running(MINIET, directory, release="3.6") as ours,
         running(ETCD, directory, binary=binary) as theirs,
     ):
         yield [Gateway(each.endpoint) for each in (ours, theirs)]
@@ -60,7 +60,8 @@ def test_malformed_request_gets_the_same_status_code_as_from_etcd(
 ) -> None:
     ours, theirs = (gateway.post("kv/put", MALFORMED[name]) for gateway in gateways)
     assert (ours[0], ours[1]["code"]) == (theirs[0], theirs[1]["code"]) == (400, 3)
-    assert ours[1]["error"] == ours[1]["message"] != ""
+    assert ours[1].keys() == theirs[1].keys()
+    assert ours[1]["message"]
 
 
 @pytest.mark.parametrize("method", ["GET", "PUT", "DELETE"])
