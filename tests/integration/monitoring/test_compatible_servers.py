@@ -183,6 +183,50 @@ def test_label_names_with_dots_are_quoted(plain, expected):
         assert read(url, selector="k8s.job=etcd") == expected
 
 
+def test_type_and_unit_labels_do_not_change_the_samples(plain, expected):
+    """The front adds the labels as Prometheus 3 does: a function drops them."""
+
+    def respond(path, parameters, _):
+        response = forward(plain, path, parameters)
+        data = response["data"]
+        rows = (
+            data if path.endswith("series") else (r["metric"] for r in data["result"])
+        )
+        for labels in rows:
+            if name := labels.get("__name__"):
+                labels["__type__"] = "counter" if name.endswith("_total") else "gauge"
+                labels.update({"__unit__": "bytes"} if "_bytes" in name else {})
+        return response
+
+    with front(respond) as url:
+        assert read(url) == expected
+
+
+@pytest.mark.parametrize("typed_first", [False, True])
+def test_series_continues_if_type_labels_are_turned_on_or_off(
+    samples, expected, tmp_path, typed_first
+):
+    """Like Prometheus 3, the front rejects a function of series of different types."""
+    split = {}
+    for labels, own in samples.items():
+        forms = [labels, f'{labels},__type__="gauge"'][:: -1 if typed_first else 1]
+        split |= dict(zip(forms, (own[:-4], own[-4:]), strict=True))
+    real.backfill(tmp_path, split)
+
+    def respond(path, parameters, _):
+        query = parameters.get("query", "")
+        if re.match(r"\w+\(", query) and "__type__" not in query:
+            return 422
+        response = forward(url, path, parameters)
+        if re.match(r"\w+\(", query):
+            for row in response["data"]["result"]:
+                row["metric"].pop("__type__", None)
+        return response
+
+    with real.prometheus(tmp_path) as url, front(respond) as outer:
+        assert read(outer) == expected
+
+
 def test_overload_is_retried_a_bounded_number_of_times(plain, expected, monkeypatch):
     monkeypatch.setattr(api, "RETRY_DELAYS_S", (0, 0))
     failures = [429, 503]

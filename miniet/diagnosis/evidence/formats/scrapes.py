@@ -1,13 +1,15 @@
 """Parses saved `/metrics` scrapes: complete, filtered with grep, or concatenated."""
 
 import re
-from collections.abc import Collection
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 
 from miniet.diagnosis.evidence.errors import ForeignError
+from miniet.diagnosis.evidence.history.query_range import LabelPairs, target_of
 from miniet.diagnosis.evidence.model import Evidence, Kind
-from miniet.diagnosis.evidence.series import identity_of, is_of_member
-from miniet.probe.metrics import MetricSample, parse_series
+from miniet.diagnosis.evidence.series import KEPT, identity_of, is_of_member
+from miniet.probe.metrics import STARTED, MetricSample, parse_series
 
 _SERIES = re.compile(
     r"([a-z]+_[\w:]+(?:\{.*\})?)\s+([-+]?(?:[\d.]+(?:[eE][-+]?\d+)?|Inf)|NaN)"
@@ -15,7 +17,9 @@ _SERIES = re.compile(
 )
 _SCRAPED = re.compile(r"# scraped at (\d{10}(?:\.\d+)?) *$", re.MULTILINE)
 """Matches the timestamp line that the collector script puts first in a saved scrape."""
-_INSTANCE = re.compile(r'[{,] ?instance="([^"]*)"')
+_LABEL = re.compile(r'[{,] ?(\w+)="((?:[^"\\]|\\.)*)"')
+_RESERVED = re.compile(r'(?<=[{,]) ?__\w*="(?:[^"\\]|\\.)*",?')
+"""Matches a label such as `__type__`, which the parser of the text format rejects."""
 _OF_ETCD = (
     "etcd_server_",
     "etcd_debugging_",
@@ -46,7 +50,7 @@ def parse_scrapes(text: str, name: str) -> list[Evidence]:
     Raises:
         ForeignError: the metrics are those of another program.
     """
-    by_instance: dict[str, list[dict[str, re.Match[str]]]] = {}
+    valid = []
     invalid = []
     truncated = []
     last_line = text.rstrip().rpartition("\n")[2].strip()
@@ -58,24 +62,21 @@ def parse_scrapes(text: str, name: str) -> list[Evidence]:
                 "looks truncated. Save the whole scrape again."
             )
         elif found:
-            instance = _INSTANCE.search(line)
-            scrapes = by_instance.setdefault(instance[1] if instance else "", [{}])
-            if _starts_next(scrapes[-1], found):
-                scrapes.append({})
-            scrapes[-1][found[1]] = found
+            valid.append(found)
         elif line.startswith(_OF_ETCD + _OF_RUNTIME):
             invalid.append(line)
+    by_target = _scrapes_by_target(valid)
     dated = _SCRAPED.match(text.lstrip())
-    is_single = sum(map(len, by_instance.values())) == 1
+    is_single = sum(map(len, by_target.values())) == 1
     time_s = float(dated[1]) if dated and is_single else None
-    parts = [
-        _part(list(rows.values()), name, instance, time_s)
-        for instance, scrapes in by_instance.items()
+    samples = [
+        (target, _sample(rows.values(), name, time_s))
+        for target, scrapes in by_target.items()
         for rows in scrapes
         if _is_of_etcd(rows)
     ]
-    is_scrape = bool(parts or (by_instance and "# TYPE " in text))
-    parts = [part for part in parts if is_of_member(part.metrics[0])]
+    is_scrape = bool(samples or (valid and "# TYPE " in text))
+    parts = _parts([pair for pair in samples if is_of_member(pair[1])], name)
     if is_scrape and not parts:
         raise ForeignError(
             f"{name}: these metrics are not etcd's, but those of another program or of "
@@ -88,6 +89,27 @@ def parse_scrapes(text: str, name: str) -> list[Evidence]:
         )
         parts = [part.with_notes(note) for part in parts]
     return [part.with_notes(*truncated) for part in parts]
+
+
+def _scrapes_by_target(
+    rows: Sequence[re.Match[str]],
+) -> dict[LabelPairs, list[dict[str, re.Match[str]]]]:
+    """Split rows into scrapes. Only rows that Prometheus has labeled have a target."""
+    labeled = [dict(_LABEL.findall(row[1])) for row in rows]
+    # Learn the names of the target labels from the metrics whose own labels are known.
+    names = {"instance"}
+    for row, labels in zip(rows, labeled, strict=True):
+        metric = row[1].partition("{")[0]
+        if metric in KEPT and metric.startswith(_OF_ETCD + _OF_RUNTIME):
+            names.update(dict(target_of(labels)) if "instance" in labels else ())
+    found: dict[LabelPairs, list[dict[str, re.Match[str]]]] = {}
+    for row, labels in zip(rows, labeled, strict=True):
+        target = target_of({key: labels[key] for key in names & labels.keys()})
+        scrapes = found.setdefault(target, [{}])
+        if _starts_next(scrapes[-1], row):
+            scrapes.append({})
+        scrapes[-1][row[1]] = row
+    return found
 
 
 def _is_of_etcd(names: Collection[str]) -> bool:
@@ -130,13 +152,31 @@ def _starts_next(rows: dict[str, re.Match[str]], row: re.Match[str]) -> bool:
     return own == first != last or rows.get(row[1], row)[2] != row[2]
 
 
-def _part(
-    rows: list[re.Match[str]], name: str, instance: str, time_s: float | None
-) -> Evidence:
-    sample = MetricSample(
-        series=parse_series("".join(f"{row[1]} {row[2]}\n" for row in rows)),
-        time_s=int(rows[0][3]) / 1000 if rows[0][3] else time_s,
-        origin=name,
-    )
-    part = Evidence.part(Kind.METRICS, name, sample.time_s)
-    return replace(part, identity=identity_of(sample, instance), metrics=(sample,))
+def _sample(
+    rows: Iterable[re.Match[str]], name: str, time_s: float | None
+) -> MetricSample:
+    # After a change of metadata, federation lists the old series too. The newest wins.
+    rows = sorted(rows, key=lambda row: row[3] or "")
+    text = _RESERVED.sub("", "".join(f"{row[1]} {row[2]}\n" for row in rows))
+    time_s = int(rows[-1][3]) / 1000 if rows[-1][3] else time_s
+    return MetricSample(series=parse_series(text), time_s=time_s, origin=name)
+
+
+def _parts(
+    samples: Sequence[tuple[LabelPairs, MetricSample]], name: str
+) -> list[Evidence]:
+    """Name each sample by its instance, or by all labels if processes share that."""
+    processes = defaultdict(set)
+    for target, last in dict(samples).items():
+        member_id = identity_of(last).member_id
+        process = (member_id, last.get(STARTED)) if member_id else target
+        processes[dict(target).get("instance", "")].add(process)
+    parts = []
+    for target, sample in samples:
+        instance = dict(target).get("instance", "")
+        if len(processes[instance]) > 1:
+            instance = ",".join(dict(target).values())
+        part = Evidence.part(Kind.METRICS, name, sample.time_s)
+        identity = identity_of(sample, instance)
+        parts.append(replace(part, identity=identity, metrics=(sample,)))
+    return parts

@@ -11,7 +11,7 @@ import re
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from itertools import pairwise
+from itertools import pairwise, product
 
 from miniet.client.credentials import NO_CREDENTIALS, Credentials
 from miniet.common.units import utc
@@ -20,6 +20,7 @@ from miniet.diagnosis.evidence.errors import EvidenceError, LimitError
 from miniet.diagnosis.evidence.history import query_range
 from miniet.diagnosis.evidence.history.api import Api, RejectedError
 from miniet.diagnosis.evidence.history.query_range import (
+    LabelPairs,
     Labels,
     Row,
     Target,
@@ -115,7 +116,7 @@ def read_prometheus(
 
 def _find_targets(
     api: Api, matchers: str, start_s: float, end_s: float
-) -> list[tuple[tuple[str, str], ...]]:
+) -> list[LabelPairs]:
     found: list[Labels] = []
     for sign in _SIGNS:
         selector = f"{sign}{{{matchers}}}"
@@ -172,12 +173,11 @@ class _TargetReader:
         self._api = api
         self._labels = labels
         self._matchers = _matchers(labels)
-        self._resident = f"{RESIDENT}{{{self._matchers}}}"
 
     def read(self, start_s: float, end_s: float) -> Target | None:
         step_s = max(_STEP_S_MIN, (end_s - start_s) / STEPS)
         grid = _Grid(end_s, round(1000 * step_s), round((end_s - start_s) / step_s))
-        highs = self._values(f"max_over_time({self._resident}[{grid.step_ms}ms])", grid)
+        highs = self._highest(f"max_over_time(%s[{grid.step_ms}ms])", grid)
         # The range query's last step ends before the period does, so read the newest
         # raw samples separately.
         newest = self._raw([RESIDENT, "up"], end_s, step_s)
@@ -264,13 +264,25 @@ class _TargetReader:
         if "pod" in self._labels:
             pod = {key: self._labels.get(key, "") for key in query_range.POD_LABELS}
             rows += self._select([*query_range.CONTAINER_METRICS], _matchers(pod), grid)
-        scraped = self._values(f"timestamp({self._resident})", grid)
+        scraped = self._highest("timestamp(%s)", grid)
         by_scrape = {scraped.get(time_of(each)): each for each in samples_of(rows)}
         return [replace(each, time_s=at) for at, each in by_scrape.items() if at]
 
-    def _values(self, query: str, grid: _Grid) -> dict[float, float]:
-        rows = self._range(query, grid)
-        return {at: value for row in rows for at, value in row.values.items()}
+    def _highest(self, function: str, grid: _Grid) -> dict[float, float]:
+        """Apply a function to the RSS; return its highest result at each time."""
+
+        def query(*more: str) -> list[Row]:
+            matchers = ",".join(filter(None, (self._matchers, *more)))
+            return self._range(function % f"{RESIDENT}{{{matchers}}}", grid)
+
+        try:
+            rows = query()
+        except RejectedError:
+            # A function fails if two series differ only in their type or unit.
+            types = '__type__=""', '__type__!=""'
+            units = '__unit__=""', '__unit__!=""'
+            rows = [row for kind in product(types, units) for row in query(*kind)]
+        return dict(sorted(pair for row in rows for pair in row.values.items()))
 
     def _range(self, query: str, grid: _Grid) -> list[Row]:
         return self._rows("query_range", query=query, **grid.parameters)
@@ -286,7 +298,7 @@ class _TargetReader:
         # superset of its labels.
         return [
             row
-            for row in rows
+            for row in query_range.joined(rows)
             if dict(query_range.target_of(row.labels)) == self._labels
             or row.name in (*query_range.CONTAINER_METRICS, "kubernetes_build_info")
         ]

@@ -4,6 +4,7 @@ import math
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import groupby
 from operator import itemgetter
 from typing import Any
 
@@ -14,6 +15,7 @@ from miniet.diagnosis.evidence.series import RESIDENT, time_of
 from miniet.probe.metrics import MetricSample
 
 Labels = Mapping[str, str]
+LabelPairs = tuple[tuple[str, str], ...]
 CONTAINER_METRICS = {
     "container_spec_memory_limit_bytes": series.LIMIT,
     "container_memory_working_set_bytes": series.WORKING_SET,
@@ -30,7 +32,7 @@ _OWN_LABELS = {
     "server_version", "version", "op", "success", "action", "To", "From", "Local",
     "Remote", "alarm_type",
 }  # fmt: skip
-"""Labels that etcd sets. All others name the scrape target."""
+"""Labels that etcd sets. All others, except metadata, name the scrape target."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,9 +98,41 @@ def rows_of(document: Mapping[str, Any]) -> list[Row]:
     return [row for row in rows if row.values]
 
 
-def target_of(labels: Labels) -> tuple[tuple[str, str], ...]:
+def _without_metadata(labels: Labels) -> Labels:
+    """Drop the labels with Prometheus' reserved prefix, such as `__type__`.
+
+    Keep the two that identify a series: its name, and its tenant in Mimir or Cortex.
+    """
+    return {
+        key: text
+        for key, text in labels.items()
+        if not key.startswith("__") or key in ("__name__", "__tenant_id__")
+    }
+
+
+def target_of(labels: Labels) -> LabelPairs:
     """Return the labels that name the scrape target of a series."""
-    return tuple(sorted(pair for pair in labels.items() if pair[0] not in _OWN_LABELS))
+    pairs = _without_metadata(labels).items()
+    return tuple(sorted(pair for pair in pairs if pair[0] not in _OWN_LABELS))
+
+
+def joined(rows: Iterable[Row]) -> list[Row]:
+    """Return one row for each series, without its metadata.
+
+    A series has several rows if it was saved in parts, or if its metadata changed. For
+    minutes after such a change, Prometheus repeats the old row's last value. So where
+    rows overlap, the value that changed last wins, or else the row with more labels.
+    """
+    runs = defaultdict(list)
+    for row in rows:
+        key = tuple(sorted(_without_metadata(row.labels).items()))
+        for _, equal in groupby(sorted(row.values.items()), itemgetter(1)):
+            run = list(equal)
+            runs[key].append((run[0][0], len(row.labels), run))
+    return [
+        Row(dict(key), {at: value for *_, run in sorted(own) for at, value in run})
+        for key, own in runs.items()
+    ]
 
 
 def samples_of(rows: Iterable[Row]) -> list[MetricSample]:
@@ -148,12 +182,7 @@ def parse_responses(documents: Iterable[Any], name: str) -> list[Evidence]:
     Raises:
         ValueError: a response is invalid, or none has metrics that the doctor reads.
     """
-    # A long period is saved in several responses, which may overlap.
-    values: dict[frozenset[tuple[str, str]], dict[float, float]] = defaultdict(dict)
-    for document in documents:
-        for row in rows_of(document):
-            values[frozenset(row.labels.items())].update(row.values)
-    rows = [Row(dict(labels), own) for labels, own in values.items()]
+    rows = joined(row for document in documents for row in rows_of(document))
     groups = defaultdict(list)
     for row in rows:
         groups[target_of(row.labels)].append(row)
