@@ -204,6 +204,9 @@ class Cgroup:
     usage_bytes: int | None = None
     peak_bytes: int | None = None
     oom_kill_count: int | None = None
+    """The kernel's counter. It may count the victim of a group kill twice."""
+    group_kill_count: int | None = None
+    """Kills of all processes together, by cgroup v2's `memory.oom.group`."""
     process_count: int | None = None
     is_limit_shared: bool = False
     """True if the limit is an ancestor cgroup's, such as the one for all pods of the

@@ -26,6 +26,7 @@ from tests.support.binaries import find_binary
 from tests.support.cgroup import can_create_cgroups, new_cgroup
 from tests.support.real_etcd import ETCD, RealEtcd
 from tests.support.tls_files import Files
+from tests.unit.diagnosis.doctor.test_group_kills import GROUP, NEXT, killed
 from tests.unit.diagnosis.evidence.bundles import pack
 from tests.unit.diagnosis.evidence.texts import LOG, TEXT_LOG, line
 
@@ -313,6 +314,30 @@ def test_collector_warns_and_continues_when_a_command_fails(
     assert list(contents(archive)) == ["host.txt"]
     for warning in ("etcd's log", "kernel log", "metrics", "heap profile", "status"):
         assert warning in done.stderr
+
+
+@pytest.mark.skipif(not can_create_cgroups(), reason="needs root")
+def test_collector_keeps_what_identifies_a_group_kill(cluster, script, tmp_path):
+    pid, root = cluster[0][0].pid, tmp_path / "sys"
+    files = {
+        "cgroup": "0::/etcd\n",
+        "sys/etcd/cgroup.procs": f"{pid}\n",
+        "sys/etcd/memory.events": "oom_kill 2\n",
+        "sys/etcd/memory.oom.group": "1\n",
+        "dmesg": "\n".join([NEXT, killed(7, 90), GROUP, killed(8, 40), ""]),
+    }
+    pack(files, tmp_path)
+    # The files cover a mount of cgroup v2. Outside a new cgroup namespace, that mount
+    # would reset the host's mount options.
+    mounts = (
+        f"mount -B {tmp_path}/cgroup /proc/{pid}/cgroup && "
+        f"mount -t cgroup2 - /sys/fs/cgroup && mount -B {root} /sys/fs/cgroup"
+    )
+    wrapper = ["unshare", "-mC", "sh", "-c", f'{mounts} && exec "$@"', "-"]
+    stubs = {"dmesg": f"cat {tmp_path}/dmesg"}
+    saved = contents(run(script, pid, tmp_path, stubs=stubs, wrapper=wrapper)[0])
+    assert saved["kernel.log"].decode() == files["dmesg"]
+    assert b"/etcd/memory.oom.group\n|1\n" in saved["host.txt"]
 
 
 def test_archive_of_a_member_without_a_name_flag_is_read_without_warnings(

@@ -21,6 +21,7 @@ from miniet.diagnosis.doctor.thresholds import (
     PINNED_BYTES_MIN,
 )
 from miniet.diagnosis.doctor.usage import is_large
+from miniet.diagnosis.evidence.model import Cgroup
 from miniet.memory.parts import Part
 from miniet.memory.predict.limit import CACHE_BYTES, rounded_limit
 from miniet.releases import WAL_SEGMENT_BYTES
@@ -219,7 +220,7 @@ def cgroup_notes(case: Case) -> Iterator[str]:
         )
     if cgroup.oom_kill_count and case.facts.own_cgroup is None:
         yield (
-            f"The kernel has OOM-killed {_processes(cgroup.oom_kill_count)} in a "
+            f"The kernel has OOM-killed {_killed_processes(cgroup)} in a "
             "cgroup that the member shares with other programs; see the kernel log."
         )
 
@@ -235,8 +236,7 @@ def _backups(case: Case) -> Iterator[str]:
 def _past_kills(case: Case) -> Iterator[str]:
     cgroup = case.facts.own_cgroup
     if cgroup and cgroup.oom_kill_count:
-        killed = _processes(cgroup.oom_kill_count)
-        yield f"The kernel has OOM-killed {killed} in its cgroup."
+        yield f"The kernel has OOM-killed {_killed_processes(cgroup)} in its cgroup."
         if cgroup.peak_bytes:
             yield f"The cgroup's highest usage was {size(cgroup.peak_bytes)}."
     if kills := _kill_sizes(case):
@@ -250,5 +250,9 @@ def _kill_sizes(case: Case) -> list[int]:
     return [event.value for event in events if event.kind == "oom" and event.value]
 
 
-def _processes(count: int) -> str:
-    return counted(count, "process", "processes")
+def _killed_processes(cgroup: Cgroup) -> str:
+    """Return the exact number, or a lower bound if there may have been group kills."""
+    count, group_kills = cgroup.oom_kill_count or 0, cgroup.group_kill_count
+    if count == 1 or cgroup.version == 1 or group_kills == 0:
+        return counted(count, "process", "processes")
+    return f"at least {counted(group_kills or 1, 'process', 'processes')}"

@@ -191,6 +191,7 @@ def _may_matter(line: str) -> bool:
         or "fatal error" in line
         or "Killed process" in line
         or "oom-kill" in line
+        or "oom.group" in line
         or "SystemOOM" in line
         or ".service" in line
     )

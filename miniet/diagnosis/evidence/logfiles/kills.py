@@ -5,6 +5,7 @@ from collections import defaultdict, deque
 from dataclasses import replace
 
 from miniet.diagnosis.evidence.logfiles.events import EVENTS_MAX, event_at
+from miniet.diagnosis.evidence.logfiles.times import clock_s
 from miniet.diagnosis.evidence.model import (
     Evidence,
     Identity,
@@ -16,9 +17,9 @@ from miniet.diagnosis.evidence.model import (
 _HOSTS_MAX = 100
 _KERNEL = re.compile(
     # This excludes etcdctl, etcd-operator and k3s-agent, which are not members.
-    r"Killed process \d+,? (?:UID \d+, )?"
+    r"Killed process (?P<pid>\d+),? (?:UID \d+, )?"
     r"\((?:etcd(?:-wrapper|[-_]?v?\d[\w.-]*)?|k3s(?:-server)?)\)"
-    r"(?:.*anon-rss:(\d+)kB)?"
+    r"(?:.*anon-rss:(?P<kib>\d+)kB)?"
     # The kubelet relays the kernel's report as an event of the node.
     r"|Warning +SystemOOM .* victim process: (?:etcd|k3s-server),"
 )
@@ -33,6 +34,8 @@ _SYSTEMD = re.compile(
 )
 _STATUS_HEAD = re.compile(r"\s*(?:\S )?([\w@.-]+)\.service(?: - |\s*$)")
 _SAME_KILL_S = 10
+_GROUP_KILL_S = 2
+"""The kernel logs a group kill within milliseconds, but a log may round to seconds."""
 
 
 class Kills:
@@ -42,14 +45,24 @@ class Kills:
         self._events: dict[str, deque[LogEvent]] = defaultdict(
             lambda: deque(maxlen=EVENTS_MAX)
         )
+        self._victims: dict[str, tuple[str | None, float]] = {}
+        """The PID and `clock_s` of each host's last victim. The PID is None if the
+        kernel is about to log the victim again."""
         self._unit = ""
         """The unit that `systemctl status` is describing."""
 
     def add(self, message: str, stamp: str | float, host: str) -> None:
         """Parse a log line. `stamp` and `host` are from its syslog prefix, or empty."""
+        host = host if len(self._events) < _HOSTS_MAX else ""
         if found := _KERNEL.search(message):
-            size = int(found[1]) << 10 if found[1] else None
-            self._add(event_at("oom", stamp or message[: found.start()], size), host)
+            stamp = stamp or message[: found.start()]
+            size = int(found["kib"]) << 10 if found["kib"] else None
+            if not found["pid"] or self._is_new(found["pid"], clock_s(stamp), host):
+                self._add(event_at("oom", stamp, size), host)
+        elif "oom-kill:constraint=" in message:  # the next kill begins
+            self._victims.pop(host, None)
+        elif "memory.oom.group set" in message and host in self._victims:
+            self._victims[host] = None, self._victims[host][1]
         elif found := _SYSTEMD.search(message):
             if found["status"] is None:
                 self._add(event_at("oom", stamp or message[: found.start()]), host)
@@ -58,10 +71,21 @@ class Kills:
         elif found := _STATUS_HEAD.match(message):
             self._unit = found[1]
 
+    def _is_new(self, pid: str, now_s: float, host: str) -> bool:
+        """Record a victim; return False if the kernel has just logged the same one.
+
+        With `memory.oom.group`, the kernel kills its victim and then every process of
+        the cgroup, including the victim. By then the victim is exiting, so the second
+        line may have less RSS, and the ID of another of its threads.
+        """
+        last_pid, last_s = self._victims.get(host, ("", now_s))
+        self._victims[host] = pid, now_s
+        return last_pid not in (pid, None) or abs(now_s - last_s) > _GROUP_KILL_S
+
     def _add(self, event: LogEvent, host: str) -> None:
-        events = self._events[host if len(self._events) < _HOSTS_MAX else ""]
-        # Merge duplicates: the kernel logs a kill once, with the RSS, and systemd logs
-        # it twice. Prefer the event with the RSS.
+        events = self._events[host]
+        # Merge the kernel's report of a kill with systemd's two. Prefer the event with
+        # the RSS, which is the kernel's.
         if events and _is_same_kill(events[-1], event):
             if event.value is not None:
                 events[-1] = event

@@ -15,6 +15,8 @@ _SYSLOG = re.compile(
 )
 """Matches `Mar  1 04:00:00`, optionally followed by the year as in `dmesg -T`."""
 _UNIX = re.compile(r"\s*(\d{10}(?:\.\d+)?|\d\.\d+e\+09)(?!\S)")
+_UPTIME = re.compile(r"\[ *(\d+\.\d+)\]")
+_LEAP_YEAR_S = datetime(2000, 1, 1, tzinfo=UTC).timestamp()
 
 
 def seconds(stamp: str | float, near_s: float | None = None) -> float | None:
@@ -39,6 +41,15 @@ def seconds(stamp: str | float, near_s: float | None = None) -> float | None:
         return _nearest(found, near_s) if near_s else None
     found = _UNIX.match(stamp)
     return float(found[1]) if found else None
+
+
+def clock_s(stamp: str | float) -> float:
+    """Return a time that is comparable only within one log; 0 if there is none.
+
+    The timestamp may lack a year, or be the kernel's seconds since boot.
+    """
+    uptime = _UPTIME.search(str(stamp))
+    return seconds(stamp, _LEAP_YEAR_S) or (float(uptime[1]) if uptime else 0)
 
 
 def without_year(stamp: str | float) -> str:

@@ -125,7 +125,7 @@ host() {
         for file in cgroup.procs memory.stat memory.events memory.current memory.peak \
             memory.oom_control memory.usage_in_bytes memory.max_usage_in_bytes \
             memory.limit_in_bytes memory.kmem.usage_in_bytes; do copy "$at/$file"; done
-        while [ "${#at}" -ge "${#top}" ]; do copy "$at/memory.max" "$at/memory.high"; at=${at%/*}; done
+        while [ "${#at}" -ge "${#top}" ]; do copy "$at/memory.max" "$at/memory.high" "$at/memory.oom.group"; at=${at%/*}; done
     done
 }
 
@@ -212,7 +212,7 @@ kills() { # only those in the member's pod or cgroup
     { journalctl -qk -o short-iso | grep . || dmesg || : >"$work/no-kills"; } 2>/dev/null |
         awk -v pod="$pod" -v at="$cgroup" '
         /task_memcg=|Task in / { own = pod ? index($0, pod) : index($0, "task_memcg=" at ",") + index($0, "Task in " at " ") }
-        own && /Killed process/'
+        own && /task_memcg=|Killed process|memory.oom.group set/'
 }
 
 warn "reading process $pid at $endpoint"

@@ -106,13 +106,19 @@ def _cgroup_v2(node: HostFiles, path: str, lineage: list[PurePosixPath]) -> Cgro
     stat, limits = _numbers(node, lineage[0] / "memory.stat"), numbers("max")
     # Fallback for the `kernel` field, which Linux reports only from 5.18 on.
     kernel = sum(stat.get(name, 0) for name in ("slab", "pagetables", "kernel_stack"))
+    events = _numbers(node, lineage[0] / "memory.events")
+    is_group, *ancestors = numbers("oom.group")
+    # Linux counts group kills only from 5.17 on, and only in the cgroup that has the
+    # setting.
+    group_kills = events.get("oom_group_kill", 0 if is_group == 0 else None)
     return Cgroup(
         version=2,
         path=path,
         limit_bytes=_lowest(*limits),
         usage_bytes=numbers("current")[0],
         peak_bytes=numbers("peak")[0],
-        oom_kill_count=_numbers(node, lineage[0] / "memory.events").get("oom_kill"),
+        oom_kill_count=events.get("oom_kill"),
+        group_kill_count=None if any(ancestors) else group_kills,
         process_count=_process_count(node, lineage[0]),
         is_limit_shared=_lowest(*limits) != _lowest(limits[0]),
         high_bytes=_lowest(*numbers("high")),

@@ -30,9 +30,8 @@ from tests.unit.diagnosis.doctor.members import (
 
 def contained(evidence=None, *, tmpfs=0, processes=1, kills=0, **mib):
     sizes = {f"{name}_bytes": n * MIB for name, n in ({"anonymous": 16} | mib).items()}
-    cgroup = Cgroup(
-        version=2, path="/etcd", process_count=processes, oom_kill_count=kills, **sizes
-    )
+    counts = {"oom_kill_count": kills, "group_kill_count": 0}
+    cgroup = Cgroup(version=2, path="/etcd", process_count=processes, **counts, **sizes)
     process = ProcessFacts(pid=1, cgroup=cgroup, tmpfs_bytes=tmpfs * MIB)
     return replace(evidence or scraped(), process=process)
 
