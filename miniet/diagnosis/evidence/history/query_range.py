@@ -119,20 +119,25 @@ def target_of(labels: Labels) -> LabelPairs:
 def joined(rows: Iterable[Row]) -> list[Row]:
     """Return one row for each series, without its metadata.
 
-    A series has several rows if it was saved in parts, or if its metadata changed. For
-    minutes after such a change, Prometheus repeats the old row's last value. So where
-    rows overlap, the value that changed last wins, or else the row with more labels.
+    A series has several rows if it was saved in parts, or if its metadata changed.
     """
-    runs = defaultdict(list)
+    found = defaultdict(list)
     for row in rows:
-        key = tuple(sorted(_without_metadata(row.labels).items()))
+        found[frozenset(_without_metadata(row.labels).items())].append(row)
+    return [Row(dict(labels), _current_values(own)) for labels, own in found.items()]
+
+
+def _current_values(rows: Sequence[Row]) -> dict[float, float]:
+    if all(row.labels == rows[0].labels for row in rows):
+        return {at: value for row in rows for at, value in row.values.items()}
+    # For minutes after a change of metadata, Prometheus repeats the old row's last
+    # value. So the value that changed last wins, or else the row with more labels.
+    runs = []
+    for row in rows:
         for _, equal in groupby(sorted(row.values.items()), itemgetter(1)):
             run = list(equal)
-            runs[key].append((run[0][0], len(row.labels), run))
-    return [
-        Row(dict(key), {at: value for *_, run in sorted(own) for at, value in run})
-        for key, own in runs.items()
-    ]
+            runs.append((run[0][0], len(row.labels), run))
+    return {at: value for *_, run in sorted(runs) for at, value in run}
 
 
 def samples_of(rows: Iterable[Row]) -> list[MetricSample]:
