@@ -251,8 +251,13 @@ def _kill_sizes(case: Case) -> list[int]:
 
 
 def _killed_processes(cgroup: Cgroup) -> str:
-    """Return the exact number, or a lower bound if there may have been group kills."""
+    """Return the exact number, or a lower bound if there may have been group kills.
+
+    A group kill usually counts its first victim twice, and every other process once.
+    """
     count, group_kills = cgroup.oom_kill_count or 0, cgroup.group_kill_count
-    if count == 1 or cgroup.version == 1 or group_kills == 0:
-        return counted(count, "process", "processes")
-    return f"at least {counted(group_kills or 1, 'process', 'processes')}"
+    if cgroup.version == 1:
+        group_kills = 0
+    doubles = count // 2 if group_kills is None else min(group_kills, count // 2)
+    killed = counted(count - doubles, "process", "processes")
+    return f"at least {killed}" if doubles else killed
