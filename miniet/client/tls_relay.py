@@ -98,8 +98,10 @@ def _copy(one: socket.socket, other: socket.socket) -> None:
         each.setblocking(False)
         if each.family != getattr(socket, "AF_UNIX", None):
             each.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    # Unlike the default selector, these two are cheap to create for each wait.
+    new_selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
     while True:
-        with selectors.DefaultSelector() as selector:
+        with new_selector() as selector:
             for each, target in targets.items():
                 events = 0 if unsent[each] else selectors.EVENT_READ
                 events |= selectors.EVENT_WRITE if unsent[target] else 0
