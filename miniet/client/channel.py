@@ -18,6 +18,8 @@ from miniet.client.tls_relay import relayed_channel
 _BACKOFF_S_MAX = 10.0
 _CLOSE_S_MAX = 0.1
 _LOCKING = "Condition.__enter__", "Condition.__exit__"
+_UNKNOWN_ISSUER = {2, 7, 18, 19, 20, 21}
+"""OpenSSL's `X509_V_ERR` codes for a certificate that no trusted CA has signed."""
 _OPTIONS: list[tuple[str, Any]] = [
     ("grpc.max_send_message_length", -1),
     ("grpc.max_receive_message_length", -1),
@@ -133,12 +135,19 @@ def why_unreachable(endpoint: Endpoint, credentials: Credentials) -> str | None:
         refused = f"the certificate of {endpoint.address} is not trusted: {reason}"
         if "mismatch" in reason:
             return f"{refused}; connect with a name in the certificate"
-        if "expired" in reason or "not yet valid" in reason:
-            return f"{refused}; replace it, or pass --insecure-skip-tls-verify"
-        return f"{refused}; pass its CA certificate with --cacert=FILE"
+        if error.verify_code in _UNKNOWN_ISSUER:
+            return f"{refused}; pass its CA certificate with --cacert=FILE"
+        return f"{refused}; replace it, or pass --insecure-skip-tls-verify"
     except ssl.SSLError as error:
         if "ALERT" in (error.reason or ""):  # only a TLS server sends alerts
-            return _certificate_wanted(endpoint) if endpoint.is_tls else _tls(endpoint)
+            if not endpoint.is_tls:
+                return _tls(endpoint)
+            if not credentials.cert:
+                return _certificate_wanted(endpoint)
+            return (
+                f"{endpoint.address} rejected the connection with the certificate "
+                f"{credentials.cert} ({error.reason}); check its CA, dates and usage"
+            )
     except OSError:
         pass  # the server may not speak TLS, or may not be running
     else:

@@ -57,6 +57,7 @@ class Credentials:
         Raises:
             ClientError: a file is missing, or holds no certificate or key.
         """
+        context = None
         try:
             context = ssl.create_default_context(cafile=self.cacert or None)
             # Verify as Go does: any certificate in the file is a trust anchor, and a
@@ -72,7 +73,7 @@ class Credentials:
             if self.cert or self.key:
                 context.load_cert_chain(self.cert, self.key or None)
         except OSError as error:  # also an SSLError, which does not name the file
-            raise ClientError(self._unreadable(error)) from error
+            raise ClientError(self._unreadable(is_ca=context is None)) from error
         return context
 
     def login_flags(self, endpoint: Endpoint) -> str:
@@ -106,24 +107,24 @@ class Credentials:
             if value and f"ETCDCTL_{name.upper().replace('-', '_')}" not in environment
         )
 
-    def _unreadable(self, error: OSError) -> str:
+    def _unreadable(self, *, is_ca: bool) -> str:
         """Return an error message that names the unusable certificate or key file."""
         for path in filter(None, (self.cacert, self.cert, self.key)):
             try:
                 Path(path).read_bytes()
             except OSError as missing:
                 return f"{path}: {missing.strerror}"
+        if is_ca:
+            return (
+                f"{self.cacert} contains no certificate; pass a PEM CA certificate "
+                "with --cacert"
+            )
         if self.cert and self.key:
             return (
                 f"{self.cert} and {self.key} are not a PEM certificate and its "
                 "private key; check --cert and --key"
             )
-        if self.cert or self.key:
-            return "a client certificate needs both --cert and --key"
-        return (
-            f"{self.cacert} contains no certificate; pass a PEM CA certificate with "
-            "--cacert"
-        )
+        return "a client certificate needs both --cert and --key"
 
 
 NO_CREDENTIALS = Credentials()

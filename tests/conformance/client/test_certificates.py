@@ -1,4 +1,4 @@
-"""miniet's client accepts the certificates that etcdctl accepts, and no others."""
+"""The client accepts the certificates that etcdctl accepts, and explains others."""
 
 import subprocess
 from contextlib import contextmanager
@@ -35,7 +35,7 @@ INVALID = {
     "expired": ({"days": (-2, -1)}, "has expired; replace it, or pass --insecure-"),
     "not yet valid": ({"days": (1, 2)}, "not yet valid.*; replace it, or pass"),
     "no name": ({"names": []}, "connect with a name in the certificate"),
-    "for clients": ({"use": x509.OID_CLIENT_AUTH}, "is not trusted: .* purpose"),
+    "for clients": ({"use": x509.OID_CLIENT_AUTH}, "purpose; replace it, or pass"),
 }
 
 
@@ -156,3 +156,15 @@ def test_own_client_of_a_server_accepts_its_expired_certificate(files):
     replace_certificate(files, days=(-2, -1))
     with miniet.Server(config=files.config()) as etcd:
         assert etcd.client().put("key") == 2
+
+
+@pytest.mark.parametrize("program", [REAL])
+def test_rejected_client_certificate_is_named_with_the_servers_reason(program, files):
+    cert, key = files.issue("own", "127.0.0.1")
+    replace_certificate(files, days=(-2, -1))
+    flags = f"--cert-file={cert}", f"--key-file={key}", f"--trusted-ca-file={files.ca}"
+    with (
+        real_etcd(files.directory, *flags) as url,
+        pytest.raises(ClientError, match=f"certificate {files.cert} .*EXPIRED"),
+    ):
+        put(url, cacert=files.ca, cert=files.cert, key=files.key)

@@ -48,6 +48,9 @@ def test_tls_error_names_the_invalid_file(tmp_path: Path) -> None:
     for message, credentials in {
         "/no/file: No such file": Credentials(cacert="/no/file"),
         f"{text} contains no certificate": Credentials(cacert=str(text)),
+        "pass a PEM CA certificate": Credentials(
+            cacert=str(text), cert=files.cert, key=files.key
+        ),
         "needs both --cert and --key": Credentials(cert=files.cert),
         "are not a PEM certificate and its private key": Credentials(
             cert=files.cert, key=files.client_key
