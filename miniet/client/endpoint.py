@@ -68,10 +68,9 @@ class Endpoint:
         if self.path:
             return True
         try:
-            address = ip_address(self.host)
+            return ip_address(self.host).is_loopback
         except ValueError:
             return self.host == "localhost"
-        return address.is_loopback or address.is_unspecified
 
     @property
     def address(self) -> str:

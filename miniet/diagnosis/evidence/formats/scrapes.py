@@ -1,15 +1,17 @@
 """Parses saved `/metrics` scrapes: complete, filtered with grep, or concatenated."""
 
 import re
-from collections import defaultdict
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection
 from dataclasses import replace
 
 from miniet.diagnosis.evidence.errors import ForeignError
-from miniet.diagnosis.evidence.history.query_range import LabelPairs, target_of
+from miniet.diagnosis.evidence.history.query_range import target_of
 from miniet.diagnosis.evidence.model import Evidence, Kind
-from miniet.diagnosis.evidence.series import KEPT, identity_of, is_of_member
-from miniet.probe.metrics import STARTED, MetricSample, parse_series
+from miniet.diagnosis.evidence.series import RESIDENT, identity_of, is_of_member
+from miniet.probe.metrics import START_JITTER_S, STARTED, MetricSample, parse_series
+
+type _ScrapesByTarget = dict[tuple[str, ...], list[dict[str, re.Match[str]]]]
+"""Each scrape's rows by series name, under the values of `_target_labels`."""
 
 _SERIES = re.compile(
     r"([a-z]+_[\w:]+(?:\{.*\})?)\s+([-+]?(?:[\d.]+(?:[eE][-+]?\d+)?|Inf)|NaN)"
@@ -50,7 +52,8 @@ def parse_scrapes(text: str, name: str) -> list[Evidence]:
     Raises:
         ForeignError: the metrics are those of another program.
     """
-    valid = []
+    by_target: _ScrapesByTarget = {}
+    names = _target_labels(text)
     invalid = []
     truncated = []
     last_line = text.rstrip().rpartition("\n")[2].strip()
@@ -62,21 +65,25 @@ def parse_scrapes(text: str, name: str) -> list[Evidence]:
                 "looks truncated. Save the whole scrape again."
             )
         elif found:
-            valid.append(found)
+            labels = dict(_LABEL.findall(line)) if "instance=" in line else {}
+            target = tuple(labels.get(each, "") for each in names)
+            scrapes = by_target.setdefault(target, [{}])
+            if _starts_next(scrapes[-1], found):
+                scrapes.append({})
+            scrapes[-1][found[1]] = found
         elif line.startswith(_OF_ETCD + _OF_RUNTIME):
             invalid.append(line)
-    by_target = _scrapes_by_target(valid)
     dated = _SCRAPED.match(text.lstrip())
     is_single = sum(map(len, by_target.values())) == 1
     time_s = float(dated[1]) if dated and is_single else None
-    samples = [
-        (target, _sample(rows.values(), name, time_s))
+    parts = [
+        _part(list(rows.values()), name, _instance(target, by_target), time_s)
         for target, scrapes in by_target.items()
         for rows in scrapes
         if _is_of_etcd(rows)
     ]
-    is_scrape = bool(samples or (valid and "# TYPE " in text))
-    parts = _parts([pair for pair in samples if is_of_member(pair[1])], name)
+    is_scrape = bool(parts or (by_target and "# TYPE " in text))
+    parts = [part for part in parts if is_of_member(part.metrics[0])]
     if is_scrape and not parts:
         raise ForeignError(
             f"{name}: these metrics are not etcd's, but those of another program or of "
@@ -91,25 +98,29 @@ def parse_scrapes(text: str, name: str) -> list[Evidence]:
     return [part.with_notes(*truncated) for part in parts]
 
 
-def _scrapes_by_target(
-    rows: Sequence[re.Match[str]],
-) -> dict[LabelPairs, list[dict[str, re.Match[str]]]]:
-    """Split rows into scrapes. Only rows that Prometheus has labeled have a target."""
-    labeled = [dict(_LABEL.findall(row[1])) for row in rows]
-    # Learn the names of the target labels from the metrics whose own labels are known.
-    names = {"instance"}
-    for row, labels in zip(rows, labeled, strict=True):
-        metric = row[1].partition("{")[0]
-        if metric in KEPT and metric.startswith(_OF_ETCD + _OF_RUNTIME):
-            names.update(dict(target_of(labels)) if "instance" in labels else ())
-    found: dict[LabelPairs, list[dict[str, re.Match[str]]]] = {}
-    for row, labels in zip(rows, labeled, strict=True):
-        target = target_of({key: labels[key] for key in names & labels.keys()})
-        scrapes = found.setdefault(target, [{}])
-        if _starts_next(scrapes[-1], row):
-            scrapes.append({})
-        scrapes[-1][row[1]] = row
-    return found
+def _instance(target: tuple[str, ...], by_target: _ScrapesByTarget) -> str:
+    """Return a target's instance; all its labels if another process has that too."""
+    twins = [scrapes[-1] for key, scrapes in by_target.items() if key[0] == target[0]]
+    starts = [
+        float(rows[key][2]) for rows in twins for key in rows if key.startswith(STARTED)
+    ]
+    is_shared = starts and max(starts) - min(starts) >= START_JITTER_S
+    return ",".join(target) if is_shared else target[0]
+
+
+def _target_labels(text: str) -> list[str]:
+    """Return "instance", and the labels that tell apart targets with the same instance.
+
+    Federation adds such labels. They are found on the RSS, of which each target has
+    exactly one series.
+    """
+    first: dict[str | None, set[tuple[str, str]]] = {}
+    names: set[str] = set()
+    for series in re.findall(rf"{RESIDENT}\{{.*\}}", text):
+        labels = dict(_LABEL.findall(series))
+        own = set(target_of(labels))
+        names.update(dict(own ^ first.setdefault(labels.get("instance"), own)))
+    return ["instance", *sorted(names)]
 
 
 def _is_of_etcd(names: Collection[str]) -> bool:
@@ -152,31 +163,16 @@ def _starts_next(rows: dict[str, re.Match[str]], row: re.Match[str]) -> bool:
     return own == first != last or rows.get(row[1], row)[2] != row[2]
 
 
-def _sample(
-    rows: Iterable[re.Match[str]], name: str, time_s: float | None
-) -> MetricSample:
+def _part(
+    rows: list[re.Match[str]], name: str, instance: str, time_s: float | None
+) -> Evidence:
     # After a change of metadata, federation lists the old series too. The newest wins.
     rows = sorted(rows, key=lambda row: row[3] or "")
     text = _RESERVED.sub("", "".join(f"{row[1]} {row[2]}\n" for row in rows))
-    time_s = int(rows[-1][3]) / 1000 if rows[-1][3] else time_s
-    return MetricSample(series=parse_series(text), time_s=time_s, origin=name)
-
-
-def _parts(
-    samples: Sequence[tuple[LabelPairs, MetricSample]], name: str
-) -> list[Evidence]:
-    """Name each sample by its instance, or by all labels if processes share that."""
-    processes = defaultdict(set)
-    for target, last in dict(samples).items():
-        member_id = identity_of(last).member_id
-        process = (member_id, last.get(STARTED)) if member_id else target
-        processes[dict(target).get("instance", "")].add(process)
-    parts = []
-    for target, sample in samples:
-        instance = dict(target).get("instance", "")
-        if len(processes[instance]) > 1:
-            instance = ",".join(dict(target).values())
-        part = Evidence.part(Kind.METRICS, name, sample.time_s)
-        identity = identity_of(sample, instance)
-        parts.append(replace(part, identity=identity, metrics=(sample,)))
-    return parts
+    sample = MetricSample(
+        series=parse_series(text),
+        time_s=int(rows[-1][3]) / 1000 if rows[-1][3] else time_s,
+        origin=name,
+    )
+    part = Evidence.part(Kind.METRICS, name, sample.time_s)
+    return replace(part, identity=identity_of(sample, instance), metrics=(sample,))

@@ -93,10 +93,10 @@ def test_series_continues_if_its_metadata_changes(read, form, order, before, aft
 
 
 @every_form
-@pytest.mark.parametrize("metadata", [plain, typed])
 @pytest.mark.parametrize(
     "label", ["instance", "job", "cluster", "namespace", "region", "__tenant_id__"]
 )
+@pytest.mark.parametrize("metadata", [plain, typed])
 @pytest.mark.parametrize("has_same_id", [False, True])
 def test_members_that_differ_only_in_a_target_label_stay_apart(
     read, form, metadata, label, has_same_id
@@ -127,3 +127,13 @@ def test_labels_of_other_metrics_do_not_split_a_federated_scrape(read):
     ]
     (member,) = read(federation(rows(SAMPLES, typed) + more))
     assert [member.metric(name) for name in own] == [1, 1]
+
+
+def test_label_on_only_some_metrics_does_not_split_a_federated_scrape(read):
+    relabeled = rows(SAMPLES)
+    for row in relabeled:
+        if row["metric"]["__name__"].startswith("etcd_"):
+            row["metric"]["component"] = "etcd"
+    (member,) = read(federation(relabeled))
+    assert member.metric(RESIDENT) == SAMPLES[-1].get(RESIDENT)
+    assert member.metric("etcd_server_has_leader") == 1
