@@ -35,28 +35,33 @@ def open_channel(
     credentials: Credentials,
     *,
     has_fixed_window: bool = False,
-    has_own_certificates: bool = False,
+    is_relayed: bool = False,
 ) -> grpc.Channel:
     """Prepare a channel; its first call connects.
 
     Args:
         has_fixed_window: keep the flow-control window at 64 KiB. By default, gRPC
             enlarges it to several MiB on a fast connection.
-        has_own_certificates: miniet generated the certificates, so grpcio's own TLS
-            accepts them. Unlike the relay, it is unaffected by a test's mocks.
+        is_relayed: use Python's TLS instead of grpcio's; see `tls_relay`. Skipping
+            verification always does.
     Raises:
         ClientError: a certificate file cannot be read.
     """
     options = [*_OPTIONS, ("grpc.http2.bdp_probe", 0)] if has_fixed_window else _OPTIONS
     if not endpoint.is_tls:
         return grpc.insecure_channel(endpoint.address, options=options)
-    if not has_own_certificates:
-        return relayed_channel(endpoint, credentials.tls(), options)
-    files = credentials.cacert, credentials.key, credentials.cert
-    tls = grpc.ssl_channel_credentials(*(Path(each).read_bytes() for each in files))
+    context = credentials.tls()  # raises a clear error if a file is wrong
+    if is_relayed or credentials.insecure_skip_tls_verify:
+        return relayed_channel(endpoint, context, options)
+    # gRPC has its own CA certificates. Use the system's, as HTTP requests do.
+    trusted = credentials.cacert or ssl.get_default_verify_paths().cafile
+    files = trusted, credentials.key, credentials.cert
+    contents = (Path(each).read_bytes() if each else None for each in files)
     if endpoint.path:
         options = [*options, ("grpc.ssl_target_name_override", endpoint.host)]
-    return grpc.secure_channel(endpoint.address, tls, options=options)
+    return grpc.secure_channel(
+        endpoint.address, grpc.ssl_channel_credentials(*contents), options=options
+    )
 
 
 class Closer:
@@ -118,10 +123,11 @@ def wait_out_backoff(endpoint: Endpoint) -> None:
 
 
 def why_unreachable(endpoint: Endpoint, credentials: Credentials) -> str | None:
-    """Return why a listening server cannot be used, and what the user can do.
+    """Connect again with Python's `ssl`, and return why the server cannot be used.
 
     Returns:
-        None if the reason is not TLS.
+        None if that finds no reason. For a plaintext endpoint, the only reason that it
+        finds is that the server requires TLS.
     """
     context = credentials.tls() if endpoint.is_tls else _any_certificate()
     try:

@@ -64,9 +64,6 @@ class Credentials:
             # CA needs no key usage extension, which Python 3.13 requires by default.
             context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
             context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-            # Go also accepts RSA keys of 1,024 bits. The cipher suites stay the same.
-            suites = (each["name"] for each in context.get_ciphers())
-            context.set_ciphers(":".join([*suites, "@SECLEVEL=1"]))
             if self.insecure_skip_tls_verify:
                 context.check_hostname = False
                 context.verify_mode = ssl.CERT_NONE

@@ -5,6 +5,7 @@ import re
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import islice
 from operator import methodcaller
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self
@@ -35,6 +36,12 @@ STALE_TOKEN = ("invalid auth token", "revision of auth store is old")
 """Suffixes of the errors after which the client logs in again and retries."""
 _ATTEMPTS = re.compile(r"failed to connect to all addresses; last error: \w+: \S+: ")
 """The part of gRPC's error text before the reason."""
+_UNSUPPORTED_KEY = re.compile(r"ALERT_HANDSHAKE_FAILURE|NO_COMMON_SIGNATURE")
+"""How grpcio's TLS fails if the server or the client has a P-521 or Ed25519 key."""
+
+
+class _NotSentError(ClientError):
+    """grpcio's TLS could not connect, and the client now uses the relay instead."""
 
 
 class EtcdClient(Calls):
@@ -47,6 +54,8 @@ class EtcdClient(Calls):
     Text is encoded as UTF-8, and results are bytes. A failed call raises `ClientError`
     and is not retried.
     """
+
+    _has_fixed_window = _is_relayed = False  # see `open_channel`
 
     def __init__(
         self,
@@ -94,7 +103,12 @@ class EtcdClient(Calls):
             return self._opened
 
     def _open(self) -> grpc.Channel:
-        return open_channel(self.endpoint, self.credentials)
+        return open_channel(
+            self.endpoint,
+            self.credentials,
+            has_fixed_window=self._has_fixed_window,
+            is_relayed=self._is_relayed,
+        )
 
     def sibling(self, url: str, *, timeout_s: float = TIMEOUT_S) -> "EtcdClient":
         """Return a client for a URL that this server advertised.
@@ -262,7 +276,10 @@ class EtcdClient(Calls):
             self._log_in()  # a stream cannot be retried if its token has expired
         keys = interval(key, b"", prefix)
         stream = self._open_watch([watcher_of(*keys, start_revision=start_revision)])
-        stream.wait_created()
+        try:
+            stream.wait_created()
+        except _NotSentError:
+            return self.watch(key, prefix=prefix, start_revision=start_revision)
         return stream
 
     def _open_watch(self, creates: Iterable[rpc_pb2.WatchCreateRequest]) -> WatchStream:
@@ -302,6 +319,9 @@ class EtcdClient(Calls):
 
         try:
             return self._answer(method, attempt)
+        except _NotSentError:
+            call = self._unary(method, response_type)
+            return self._answer(method, attempt)
         except ClientError as error:
             if not self._metadata or not str(error).endswith(STALE_TOKEN):
                 raise
@@ -326,7 +346,10 @@ class EtcdClient(Calls):
             with self._closer:
                 yield from call(rpc_pb2.SnapshotRequest(), metadata=self._metadata)
         except grpc.RpcError as error:
-            raise self._error("Maintenance/Snapshot", error) from error
+            failure = self._error("Maintenance/Snapshot", error)
+            if not isinstance(failure, _NotSentError):
+                raise failure from error
+            yield from self.snapshot()
 
     def _pipeline[Response: Message](
         self,
@@ -339,6 +362,10 @@ class EtcdClient(Calls):
 
         The answers come in the order of the requests, which are read one by one.
         """
+        requests = iter(requests)
+        if self.endpoint.is_tls:  # `call` switches to the relay if that is needed
+            for request in islice(requests, 1):
+                yield self.call(method, request, response_type)
         call = self._unary(method, response_type)
         waiting: deque[Any] = deque()
         for request in requests:
@@ -367,6 +394,8 @@ class EtcdClient(Calls):
             answer = self._answer(
                 method, lambda: call(request, timeout=grpc_timeout(self._timeout_s))
             )
+        except _NotSentError:
+            self._log_in()
         except ClientError as error:
             if "authentication is not enabled" not in str(error):
                 raise
@@ -400,6 +429,15 @@ class EtcdClient(Calls):
         code = error.code().name
         details = " ".join((error.details() or "no reason given").split())
         name = method.rpartition("/")[2]
+        if code == "UNAVAILABLE" and _UNSUPPORTED_KEY.search(details):
+            with self._lock:  # the old channel closes when its last call has ended
+                if not self._is_relayed:
+                    self._opened, self._is_relayed = None, True
+            return _NotSentError(
+                f"grpcio's TLS handshake with {self.endpoint.address} failed, as it "
+                "does with P-521 and Ed25519 keys; repeat the call to use Python's TLS",
+                code,
+            )
         if "Failed parsing HTTP/2" in details:
             message = (
                 f"{self.endpoint.address} is not an etcd client port (no gRPC); pass "
@@ -442,12 +480,6 @@ class SharedClient(EtcdClient):
                 "with asyncio.to_thread(), or use miniet.Server"
             )
         return super()._channel
-
-    def _open(self) -> grpc.Channel:
-        is_own = bool(self.credentials.cacert)  # only `tls=True` gives this client a CA
-        return open_channel(
-            self.endpoint, self.credentials, has_own_certificates=is_own
-        )
 
     def close(self) -> None:
         """Close the connection and every stream on it; the next call reconnects."""

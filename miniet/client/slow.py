@@ -3,9 +3,6 @@
 from collections.abc import Callable
 from typing import Any
 
-import grpc
-
-from miniet.client.channel import open_channel
 from miniet.client.etcd import EtcdClient
 from miniet.pb import rpc_pb2
 
@@ -16,6 +13,7 @@ class SlowClient(EtcdClient):
     This reproduces a client that is busy, or behind a slow network.
     """
 
+    _has_fixed_window = True
     _last_range: Any = None
 
     def send_range(self, request: rpc_pb2.RangeRequest) -> Callable[[], Any]:
@@ -35,6 +33,3 @@ class SlowClient(EtcdClient):
         """Wait until the server has built its response to the last `send_range`."""
         with self._closer:
             self._last_range.initial_metadata()
-
-    def _open(self) -> grpc.Channel:
-        return open_channel(self.endpoint, self.credentials, has_fixed_window=True)

@@ -1,4 +1,4 @@
-"""Carries gRPC channels over Python's `ssl`, because grpcio's own TLS is too limited.
+"""Carries a gRPC channel over Python's `ssl`, where grpcio's own TLS cannot connect.
 
 grpcio cannot skip verification, and rejects P-521 and Ed25519 certificates. It cannot
 use a socket that Python has opened, either. So a channel sends plaintext to a relay in
@@ -30,7 +30,7 @@ from miniet.client.endpoint import Endpoint
 from miniet.client.patched import start_system_thread
 from miniet.common.system import keep_from_forks
 
-_CONNECT_TIMEOUT_S = 20.0  # as in gRPC
+_HANDSHAKE_TIMEOUT_S = 20.0  # as in gRPC
 _CHUNK_BYTES = 1 << 16
 """More than a TLS record, so that `ssl` keeps no data that a selector would miss."""
 _NOT_READY = BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError
@@ -70,19 +70,24 @@ def _accept(descriptor: int) -> None:
     listener = keep_from_forks(socket.socket(fileno=descriptor))
     listener.setblocking(True)
     while True:
-        with suppress(OSError):
+        with suppress(Exception):  # outlive anything, even a test's mock of `socket`
             connection, _ = listener.accept()
             _thread.start_new_thread(_serve, (connection.detach(),))
 
 
 def _serve(descriptor: int) -> None:
     """Relay one connection. After a failure, grpcio sees only that it is closed."""
-    with suppress(OSError), keep_from_forks(socket.socket(fileno=descriptor)) as plain:
-        plain.settimeout(_CONNECT_TIMEOUT_S)
+    plain = keep_from_forks(socket.socket(fileno=descriptor))
+    with plain, suppress(OSError, UnicodeError):  # the latter for an invalid host name
+        plain.settimeout(_HANDSHAKE_TIMEOUT_S)
         request = plain.recv(_CHUNK_BYTES).removeprefix(b"CONNECT ")
         if route := _routes.get(request.partition(b" ")[0]):
+            endpoint, context = route
             plain.sendall(b"HTTP/1.0 200 OK\r\n\r\n")
-            with keep_from_forks(connect(*route, _CONNECT_TIMEOUT_S)) as secure:
+            with connect(endpoint) as server:  # soon gives up on a silent address
+                server.settimeout(_HANDSHAKE_TIMEOUT_S)
+                secure = context.wrap_socket(server, server_hostname=endpoint.host)
+            with keep_from_forks(secure):
                 _copy(plain, secure)
 
 

@@ -1,6 +1,7 @@
 """The client accepts the certificates that etcdctl accepts, and explains others."""
 
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
@@ -168,3 +169,42 @@ def test_rejected_client_certificate_is_named_with_the_servers_reason(program, f
         pytest.raises(ClientError, match=f"certificate {files.cert} .*EXPIRED"),
     ):
         put(url, cacert=files.ca, cert=files.cert, key=files.key)
+
+
+def put_from_threads(client):
+    with ThreadPoolExecutor(8) as pool:
+        return sorted(pool.map(client.put, "abcdefgh")) == [*range(2, 10)]
+
+
+def watch_a_put(client):
+    with client.watch("key") as events:
+        return client.put("key") == next(events).revision
+
+
+FIRST_CALLS = {
+    "threads": put_from_threads,
+    "watch": watch_a_put,
+    "bulk": lambda client: client.put_all((b"%d" % n, b"") for n in range(50)) == 51,
+    "snapshot": lambda client: [*client.snapshot()][-1].remaining_bytes == 0,
+}
+
+
+@pytest.mark.parametrize("user", ["", "root"])
+@pytest.mark.parametrize("first_call", FIRST_CALLS.values(), ids=FIRST_CALLS)
+def test_first_call_runs_once_although_grpcio_rejects_the_key(files, first_call, user):
+    replace_certificate(files, **VALID["Ed25519"])
+    credentials = Credentials(cacert=files.ca, user=user, password="secret")
+    with (
+        miniet.Server(config=files.config(), users=user and {user: "secret"}) as etcd,
+        EtcdClient(etcd.url, credentials=credentials) as client,
+    ):
+        assert first_call(client)
+
+
+@pytest.mark.parametrize("kind", ["P-521", "Ed25519"])
+def test_client_certificate_may_have_a_key_that_grpcio_rejects(files, kind):
+    cert, key = files.issue("own", "127.0.0.1")
+    replace_certificate(files, **VALID[kind])
+    config = files.config(cert_file=cert, key_file=key, trusted_ca_file=files.ca)
+    with miniet.Server(config=config) as etcd:
+        assert put(etcd.url, cacert=files.ca, cert=files.cert, key=files.key)

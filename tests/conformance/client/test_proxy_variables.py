@@ -84,7 +84,7 @@ def test_server_restarts_and_resets_without_the_proxy(proxy):
 def test_tls_client_ignores_the_proxy_variables(proxy, monkeypatch, exempt):
     monkeypatch.setenv("no_proxy", exempt)
     with miniet.Server(tls=True) as etcd:
-        credentials = Credentials(cacert=etcd.certificates.ca)
+        credentials = Credentials(insecure_skip_tls_verify=True)
         with EtcdClient(etcd.url, credentials=credentials) as client:
             assert client.put("key") == 2
     assert proxy.requests == []

@@ -1,4 +1,4 @@
-"""The relay that adds TLS to the client's connections."""
+"""The relay that adds TLS to the client's connections where grpcio cannot."""
 
 import gc
 import os
@@ -25,7 +25,9 @@ def etcd():
 
 def client_of(etcd, url=None):
     files = etcd.certificates
-    credentials = Credentials(cacert=files.ca, cert=files.cert, key=files.key)
+    credentials = Credentials(
+        insecure_skip_tls_verify=True, cert=files.cert, key=files.key
+    )
     return EtcdClient(url or etcd.url, credentials=credentials)
 
 
@@ -98,10 +100,28 @@ def test_error_names_the_server_and_not_the_relay(etcd):
     assert error.value.code == "UNAVAILABLE"
 
 
-def test_own_client_of_a_tls_server_needs_no_python_socket(monkeypatch):
+def test_ordinary_verified_connection_needs_no_python_socket(monkeypatch):
     with miniet.Server(tls=True, process=True) as etcd, monkeypatch.context() as patch:
         patch.setattr(socket, "socket", None)
-        assert etcd.client().put("key") == 2
+        credentials = Credentials(cacert=etcd.certificates.ca)
+        with EtcdClient(etcd.url, credentials=credentials) as client:
+            assert client.put("key") == 2
+
+
+def test_relay_outlives_a_mock_of_socket(etcd, monkeypatch):
+    def refuse(*arguments, fileno, **options):
+        os.close(fileno)
+        raise RuntimeError("this test may not use sockets")
+
+    with client_of(etcd) as client:
+        client.put("key")
+    relay = "127.0.0.1", tls_relay._relay_port(os.getpid())
+    with socket.socket() as stranger, monkeypatch.context() as patch:
+        patch.setattr(socket, "socket", refuse)
+        stranger.connect(relay)
+        assert stranger.recv(1) == b""
+    with client_of(etcd) as client:
+        assert client.put("key") == 3
 
 
 GEVENT = "from gevent import monkey; monkey.patch_all()\n"
@@ -110,8 +130,8 @@ import atexit, os, sys
 from miniet.client import Credentials, EtcdClient
 
 def put():
-    url, ca, cert, key = sys.argv[1:]
-    credentials = Credentials(cacert=ca, cert=cert, key=key)
+    url, cert, key = sys.argv[1:]
+    credentials = Credentials(insecure_skip_tls_verify=True, cert=cert, key=key)
     with EtcdClient(url, credentials=credentials, timeout_s=30) as client:
         print(client.put("key"), flush=True)
 """
@@ -136,6 +156,6 @@ def test_relay_works_in_unusual_processes(etcd, before, after, monkeypatch):
     monkeypatch.setenv("GRPC_ENABLE_FORK_SUPPORT", "1")
     files = etcd.certificates
     command = [sys.executable, "-c", before + PROGRAM + after]
-    command += [etcd.url, files.ca, files.cert, files.key]
+    command += [etcd.url, files.cert, files.key]
     done = subprocess.run(command, capture_output=True, text=True, timeout=100)
     assert (done.returncode, done.stdout.split()) == (0, ["2", "3"]), done.stderr
