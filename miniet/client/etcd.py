@@ -429,7 +429,7 @@ class EtcdClient(Calls):
         code = error.code().name
         details = " ".join((error.details() or "no reason given").split())
         name = method.rpartition("/")[2]
-        if code == "UNAVAILABLE" and _UNSUPPORTED_KEY.search(details):
+        if _ATTEMPTS.match(details) and _UNSUPPORTED_KEY.search(details):
             with self._lock:  # the old channel closes when its last call has ended
                 if not self._is_relayed:
                     self._opened, self._is_relayed = None, True

@@ -208,3 +208,11 @@ def test_client_certificate_may_have_a_key_that_grpcio_rejects(files, kind):
     config = files.config(cert_file=cert, key_file=key, trusted_ca_file=files.ca)
     with miniet.Server(config=config) as etcd:
         assert put(etcd.url, cacert=files.ca, cert=files.cert, key=files.key)
+
+
+def test_call_is_not_repeated_if_the_server_reports_a_handshake_failure():
+    message = "upstream connect error: SSLV3_ALERT_HANDSHAKE_FAILURE"
+    with miniet.Server(tls=True) as etcd, etcd.failing("Put", message=message) as fault:
+        with pytest.raises(ClientError, match=message):
+            etcd.client().put("key")
+        assert fault.count == 1
