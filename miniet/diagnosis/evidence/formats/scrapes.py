@@ -8,10 +8,7 @@ from miniet.diagnosis.evidence.errors import ForeignError
 from miniet.diagnosis.evidence.history.query_range import target_of
 from miniet.diagnosis.evidence.model import Evidence, Kind
 from miniet.diagnosis.evidence.series import RESIDENT, identity_of, is_of_member
-from miniet.probe.metrics import START_JITTER_S, STARTED, MetricSample, parse_series
-
-type _ScrapesByTarget = dict[tuple[str, ...], list[dict[str, re.Match[str]]]]
-"""Each scrape's rows by series name, under the values of `_target_labels`."""
+from miniet.probe.metrics import MetricSample, parse_series
 
 _SERIES = re.compile(
     r"([a-z]+_[\w:]+(?:\{.*\})?)\s+([-+]?(?:[\d.]+(?:[eE][-+]?\d+)?|Inf)|NaN)"
@@ -52,7 +49,7 @@ def parse_scrapes(text: str, name: str) -> list[Evidence]:
     Raises:
         ForeignError: the metrics are those of another program.
     """
-    by_target: _ScrapesByTarget = {}
+    by_target: dict[tuple[str, ...], list[dict[str, re.Match[str]]]] = {}
     names = _target_labels(text)
     invalid = []
     truncated = []
@@ -77,7 +74,7 @@ def parse_scrapes(text: str, name: str) -> list[Evidence]:
     is_single = sum(map(len, by_target.values())) == 1
     time_s = float(dated[1]) if dated and is_single else None
     parts = [
-        _part(list(rows.values()), name, _instance(target, by_target), time_s)
+        _part(list(rows.values()), name, target[0], time_s)
         for target, scrapes in by_target.items()
         for rows in scrapes
         if _is_of_etcd(rows)
@@ -96,16 +93,6 @@ def parse_scrapes(text: str, name: str) -> list[Evidence]:
         )
         parts = [part.with_notes(note) for part in parts]
     return [part.with_notes(*truncated) for part in parts]
-
-
-def _instance(target: tuple[str, ...], by_target: _ScrapesByTarget) -> str:
-    """Return a target's instance; all its labels if another process has that too."""
-    twins = [scrapes[-1] for key, scrapes in by_target.items() if key[0] == target[0]]
-    starts = [
-        float(rows[key][2]) for rows in twins for key in rows if key.startswith(STARTED)
-    ]
-    is_shared = starts and max(starts) - min(starts) >= START_JITTER_S
-    return ",".join(target) if is_shared else target[0]
 
 
 def _target_labels(text: str) -> list[str]:

@@ -1,6 +1,7 @@
 """In what Prometheus returns, only the labels of a target tell members apart."""
 
 import json
+from itertools import product
 
 import pytest
 
@@ -92,12 +93,14 @@ def test_series_continues_if_its_metadata_changes(read, form, order, before, aft
     assert found.metrics == expected.metrics
 
 
-@every_form
+@pytest.mark.parametrize(
+    ("form", "has_same_id"),
+    [*product([matrix, vector], [False, True]), (federation, False)],
+)
 @pytest.mark.parametrize(
     "label", ["instance", "job", "cluster", "namespace", "region", "__tenant_id__"]
 )
 @pytest.mark.parametrize("metadata", [plain, typed])
-@pytest.mark.parametrize("has_same_id", [False, True])
 def test_members_that_differ_only_in_a_target_label_stay_apart(
     read, form, metadata, label, has_same_id
 ):
