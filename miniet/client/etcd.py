@@ -5,7 +5,7 @@ import re
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import islice
+from itertools import chain, islice
 from operator import methodcaller
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self
@@ -41,7 +41,7 @@ _UNSUPPORTED_KEY = re.compile(r"ALERT_HANDSHAKE_FAILURE|NO_COMMON_SIGNATURE")
 
 
 class _NotSentError(ClientError):
-    """grpcio's TLS could not connect, and the client now uses the relay instead."""
+    """grpcio's TLS could not connect. The client's next call will use the relay."""
 
 
 class EtcdClient(Calls):
@@ -52,10 +52,11 @@ class EtcdClient(Calls):
             assert client.get("key") == b"value"
 
     Text is encoded as UTF-8, and results are bytes. A failed call raises `ClientError`
-    and is not retried.
+    and is not retried if the server may have run it.
     """
 
     _has_fixed_window = _is_relayed = False  # see `open_channel`
+    _is_closed = False
 
     def __init__(
         self,
@@ -93,6 +94,8 @@ class EtcdClient(Calls):
         If Ctrl-C has interrupted one of this client's calls, closing can take forever.
         This method then returns after 0.1 s, even if the connection is still open.
         """
+        with self._lock:
+            self._is_closed = True
         self._closer.close(self._channel)
 
     @property
@@ -109,6 +112,28 @@ class EtcdClient(Calls):
             has_fixed_window=self._has_fixed_window,
             is_relayed=self._is_relayed,
         )
+
+    def _switch_to_relay(self) -> None:
+        with self._lock:
+            if not self._opened or self._is_relayed or self._is_closed:
+                return
+            old, self._is_relayed = self._opened, True
+            self._opened = self._open()
+        self._closer.close(old)  # it would keep trying to connect
+
+    def _with_any_tls[Result](self, attempt: Callable[[], Result]) -> Result:
+        """Run `attempt`, and once more through the relay if grpcio's TLS fails."""
+        if not self._is_relayed:
+            try:
+                return attempt()
+            except (ClientError, ValueError) as error:
+                # If another thread has switched first, the call fails unsent on the
+                # closed channel: grpcio cancels it, or raises `ValueError`.
+                is_unsent = isinstance(error, _NotSentError | ValueError)
+                is_unsent |= getattr(error, "code", "") == "CANCELLED"
+                if not (self._is_relayed and is_unsent):
+                    raise
+        return attempt()
 
     def sibling(self, url: str, *, timeout_s: float = TIMEOUT_S) -> "EtcdClient":
         """Return a client for a URL that this server advertised.
@@ -272,15 +297,17 @@ class EtcdClient(Calls):
         """
         if not isinstance(key, str | bytes):
             return self._open_watch(key)
-        if self.credentials.user:
-            self._log_in()  # a stream cannot be retried if its token has expired
         keys = interval(key, b"", prefix)
-        stream = self._open_watch([watcher_of(*keys, start_revision=start_revision)])
-        try:
+
+        def attempt() -> WatchStream:
+            if self.credentials.user:
+                self._log_in()  # a stream cannot be retried if its token has expired
+            watcher = watcher_of(*keys, start_revision=start_revision)
+            stream = self._open_watch([watcher])
             stream.wait_created()
-        except _NotSentError:
-            return self.watch(key, prefix=prefix, start_revision=start_revision)
-        return stream
+            return stream
+
+        return self._with_any_tls(attempt)
 
     def _open_watch(self, creates: Iterable[rpc_pb2.WatchCreateRequest]) -> WatchStream:
         check_threads("watches")
@@ -309,24 +336,23 @@ class EtcdClient(Calls):
             method: an etcd method such as `KV/Put`, or a full gRPC method path.
         """
         check_request(method, request)
-        call = self._unary(method, response_type)
         timeout_s = self._timeout_s if timeout_s is None else timeout_s
 
         def attempt() -> Response:
+            call = self._unary(method, response_type)
             timeout = grpc_timeout(timeout_s)
-            response: Response = call(request, timeout=timeout, metadata=self._metadata)
+            response: Response = self._answer(
+                method, lambda: call(request, timeout=timeout, metadata=self._metadata)
+            )
             return response
 
         try:
-            return self._answer(method, attempt)
-        except _NotSentError:
-            call = self._unary(method, response_type)
-            return self._answer(method, attempt)
+            return self._with_any_tls(attempt)
         except ClientError as error:
             if not self._metadata or not str(error).endswith(STALE_TOKEN):
                 raise
         self._log_in()  # the server rejected the request without running it
-        return self._answer(method, attempt)
+        return attempt()
 
     def snapshot(self) -> Iterator[rpc_pb2.SnapshotResponse]:
         """Stream a snapshot of the database as SnapshotResponses.
@@ -334,6 +360,14 @@ class EtcdClient(Calls):
         Each response also reports how many bytes are left. Joined, the blobs form the
         file that `etcdctl snapshot save` writes.
         """
+
+        def begin() -> Iterator[rpc_pb2.SnapshotResponse]:
+            responses = self._snapshot()
+            return chain([*islice(responses, 1)], responses)
+
+        yield from self._with_any_tls(begin)
+
+    def _snapshot(self) -> Iterator[rpc_pb2.SnapshotResponse]:
         if self.credentials.user and not self._metadata:
             self._log_in()
         check_threads("snapshots")
@@ -346,10 +380,7 @@ class EtcdClient(Calls):
             with self._closer:
                 yield from call(rpc_pb2.SnapshotRequest(), metadata=self._metadata)
         except grpc.RpcError as error:
-            failure = self._error("Maintenance/Snapshot", error)
-            if not isinstance(failure, _NotSentError):
-                raise failure from error
-            yield from self.snapshot()
+            raise self._error("Maintenance/Snapshot", error) from error
 
     def _pipeline[Response: Message](
         self,
@@ -394,8 +425,6 @@ class EtcdClient(Calls):
             answer = self._answer(
                 method, lambda: call(request, timeout=grpc_timeout(self._timeout_s))
             )
-        except _NotSentError:
-            self._log_in()
         except ClientError as error:
             if "authentication is not enabled" not in str(error):
                 raise
@@ -429,10 +458,9 @@ class EtcdClient(Calls):
         code = error.code().name
         details = " ".join((error.details() or "no reason given").split())
         name = method.rpartition("/")[2]
-        if _ATTEMPTS.match(details) and _UNSUPPORTED_KEY.search(details):
-            with self._lock:  # the old channel closes when its last call has ended
-                if not self._is_relayed:
-                    self._opened, self._is_relayed = None, True
+        is_handshake = self.endpoint.is_tls and _ATTEMPTS.match(details)
+        if is_handshake and _UNSUPPORTED_KEY.search(details):
+            self._switch_to_relay()
             return _NotSentError(
                 f"grpcio's TLS handshake with {self.endpoint.address} failed, as it "
                 "does with P-521 and Ed25519 keys; repeat the call to use Python's TLS",

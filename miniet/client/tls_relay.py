@@ -84,7 +84,9 @@ def _serve(descriptor: int) -> None:
         if route := _routes.get(request.partition(b" ")[0]):
             endpoint, context = route
             plain.sendall(b"HTTP/1.0 200 OK\r\n\r\n")
-            with connect(endpoint) as server:  # soon gives up on a silent address
+            with connect(
+                endpoint
+            ) as server:  # waits 2 s for each of a name's addresses
                 server.settimeout(_HANDSHAKE_TIMEOUT_S)
                 secure = context.wrap_socket(server, server_hostname=endpoint.host)
             with keep_from_forks(secure):

@@ -210,9 +210,42 @@ def test_client_certificate_may_have_a_key_that_grpcio_rejects(files, kind):
         assert put(etcd.url, cacert=files.ca, cert=files.cert, key=files.key)
 
 
-def test_call_is_not_repeated_if_the_server_reports_a_handshake_failure():
-    message = "upstream connect error: SSLV3_ALERT_HANDSHAKE_FAILURE"
-    with miniet.Server(tls=True) as etcd, etcd.failing("Put", message=message) as fault:
-        with pytest.raises(ClientError, match=message):
+ALERT = "SSLV3_ALERT_HANDSHAKE_FAILURE"
+
+
+@pytest.mark.parametrize(
+    ("tls", "message"),
+    [
+        (True, f"upstream connect error: {ALERT}"),
+        (False, f"failed to connect to all addresses; last error: UNKNOWN: a: {ALERT}"),
+    ],
+)
+def test_call_is_not_repeated_if_the_server_reports_a_handshake_failure(tls, message):
+    with miniet.Server(tls=tls) as etcd, etcd.failing("Put", message=message) as fault:
+        with pytest.raises(ClientError, match=ALERT):
             etcd.client().put("key")
         assert fault.count == 1
+
+
+def test_channel_that_grpcio_could_not_connect_is_closed(files):
+    replace_certificate(files, **VALID["Ed25519"])
+    with (
+        miniet.Server(config=files.config()) as etcd,
+        EtcdClient(etcd.url, credentials=Credentials(cacert=files.ca)) as client,
+    ):
+        first = client._channel
+        client.put("key")
+        with pytest.raises(ValueError, match="closed channel"):
+            first.unary_unary("/etcdserverpb.KV/Range")(b"")
+
+
+def test_failed_handshake_does_not_reopen_a_closed_client(files):
+    replace_certificate(files, **VALID["Ed25519"])
+    with miniet.Server(config=files.config()) as etcd:
+        with EtcdClient(etcd.url, credentials=Credentials(cacert=files.ca)) as client:
+            future = client.begin_range(b"key")
+            future.exception()
+        with pytest.raises(ClientError, match="P-521 and Ed25519"):
+            client.result(future)
+        with pytest.raises(ValueError, match="closed channel"):
+            client.get("key")
