@@ -42,8 +42,8 @@ def open_channel(
     Args:
         has_fixed_window: keep the flow-control window at 64 KiB. By default, gRPC
             enlarges it to several MiB on a fast connection.
-        is_relayed: use Python's TLS instead of grpcio's; see `tls_relay`. Skipping
-            verification always does.
+        is_relayed: use Python's TLS instead of grpcio's; see `tls_relay`. This is
+            implied if `credentials` skips verification.
     Raises:
         ClientError: a certificate file cannot be read.
     """
@@ -113,8 +113,8 @@ def wait_out_backoff(endpoint: Endpoint) -> None:
     attempt to reconnect. So if one client stayed open during the outage, even a new
     client fails until that delay has passed.
     """
-    # Any option, even the one that disables proxies, would end that sharing. If the
-    # other channels go to a proxy, they have no connection to the server to wait for.
+    # This channel cannot disable proxies, because with any option it would not share
+    # the delay. If default channels use a proxy, skip the wait instead.
     if is_proxied_by_grpc(endpoint.host):
         return
     with grpc.insecure_channel(endpoint.address) as channel, suppress(grpc.RpcError):

@@ -1,7 +1,7 @@
 """Opens sockets and HTTP connections, and holds the rule for proxies.
 
-Traffic to this machine never goes through the environment's proxy, as in Go. Only a
-remote Prometheus is reached through one; connections to etcd are always direct.
+Loopback traffic never goes through the environment's proxy, as in Go. Only a remote
+Prometheus is reached through one; connections to etcd are always direct.
 """
 
 import os

@@ -1,8 +1,8 @@
 """Carries a gRPC channel over Python's `ssl`, where grpcio's own TLS cannot connect.
 
-grpcio cannot skip verification, and rejects P-521 and Ed25519 certificates. It cannot
-use a socket that Python has opened, either. So a channel sends plaintext to a relay in
-this process, as it would to an HTTP proxy, and the relay adds TLS:
+grpcio cannot skip verification, and rejects Ed25519 keys and, in TLS 1.3, P-521 keys.
+It cannot use a socket that Python has opened, either. So a channel sends plaintext to a
+relay in this process, as it would to an HTTP proxy, and the relay adds TLS:
 
     grpcio ── plaintext on loopback ──► relay ── TLS ──► server
 
@@ -58,7 +58,10 @@ def relayed_channel(
 
 @cache
 def _relay_port(process_id: int) -> int:
-    """Start the relay of a process, once; a forked child needs one of its own."""
+    """Return the relay's port, and start the relay on the first call.
+
+    `process_id` is only the cache key: a forked child has no thread of its parent's.
+    """
     listener = socket.create_server(("127.0.0.1", 0), backlog=socket.SOMAXCONN)
     port: int = listener.getsockname()[1]
     # Threads get descriptors, because gevent ties a socket object to one thread.
@@ -70,7 +73,8 @@ def _accept(descriptor: int) -> None:
     listener = keep_from_forks(socket.socket(fileno=descriptor))
     listener.setblocking(True)
     while True:
-        with suppress(Exception):  # outlive anything, even a test's mock of `socket`
+        # Nothing restarts this thread, so it must survive even a mock of `socket`.
+        with suppress(Exception):
             connection, _ = listener.accept()
             _thread.start_new_thread(_serve, (connection.detach(),))
 
@@ -78,15 +82,14 @@ def _accept(descriptor: int) -> None:
 def _serve(descriptor: int) -> None:
     """Relay one connection. After a failure, grpcio sees only that it is closed."""
     plain = keep_from_forks(socket.socket(fileno=descriptor))
-    with plain, suppress(OSError, UnicodeError):  # the latter for an invalid host name
+    with plain, suppress(OSError, UnicodeError):  # UnicodeError: an invalid host name
         plain.settimeout(_HANDSHAKE_TIMEOUT_S)
         request = plain.recv(_CHUNK_BYTES).removeprefix(b"CONNECT ")
         if route := _routes.get(request.partition(b" ")[0]):
             endpoint, context = route
             plain.sendall(b"HTTP/1.0 200 OK\r\n\r\n")
-            with connect(
-                endpoint
-            ) as server:  # waits 2 s for each of a name's addresses
+            # Keep the short default timeout, so that a silent address is soon skipped.
+            with connect(endpoint) as server:
                 server.settimeout(_HANDSHAKE_TIMEOUT_S)
                 secure = context.wrap_socket(server, server_hostname=endpoint.host)
             with keep_from_forks(secure):

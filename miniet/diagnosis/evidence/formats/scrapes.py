@@ -98,8 +98,8 @@ def parse_scrapes(text: str, name: str) -> list[Evidence]:
 def _target_labels(text: str) -> list[str]:
     """Return "instance", and the labels that tell apart targets with the same instance.
 
-    Federation adds such labels. They are found on the RSS, of which each target has
-    exactly one series.
+    Prometheus adds such labels in `/federate`. To find them, compare the labels of the
+    RSS metric, which has exactly one series for each target.
     """
     first: dict[str | None, set[tuple[str, str]]] = {}
     names: set[str] = set()

@@ -278,7 +278,8 @@ class _TargetReader:
         try:
             rows = query()
         except RejectedError:
-            # A function fails if two series differ only in their type or unit.
+            # Prometheus rejects the query if two series differ only in their type or
+            # unit, as after it began to add these labels. Query each kind separately.
             types = '__type__=""', '__type__!=""'
             units = '__unit__=""', '__unit__!=""'
             rows = [row for kind in product(types, units) for row in query(*kind)]

@@ -128,6 +128,7 @@ def joined(rows: Iterable[Row]) -> list[Row]:
 
 
 def _current_values(rows: Sequence[Row]) -> dict[float, float]:
+    """Merge the rows of one series into one value for each time."""
     if all(row.labels == rows[0].labels for row in rows):
         return {at: value for row in rows for at, value in row.values.items()}
     # For minutes after a change of metadata, Prometheus repeats the old row's last
