@@ -359,7 +359,7 @@ HARMLESS = {
     "steps: end = revision_key(max(self.revision + 1, 1), 0)": _BELOW_ALL_RECORDS,
     "_hash_job_steps: if (compacted >= 0):": _BELOW_ALL_RECORDS,
     "_hash_job_steps: if compacted > 1:": _BELOW_ALL_RECORDS,
-    "__init__: without self._last_s = self._wait_s = self._next_sample_s = 0.0": (
+    "__init__: without self._next_compaction_s = self._next_sample_s = 0.0": (
         "`reset` sets them again"
     ),
     "record: while len(self._revisions) > 2 and self._revisions[1][0] <= now_s:": (
