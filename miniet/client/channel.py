@@ -113,8 +113,8 @@ def wait_out_backoff(endpoint: Endpoint) -> None:
     attempt to reconnect. So if one client stayed open during the outage, even a new
     client fails until that delay has passed.
     """
-    # This channel cannot disable proxies, because with any option it would not share
-    # the delay. If default channels use a proxy, skip the wait instead.
+    # To share that delay, the channel below needs default options too, and so it obeys
+    # `http_proxy`. Do not open it if gRPC would send it to a proxy.
     if is_proxied_by_grpc(endpoint.host):
         return
     with grpc.insecure_channel(endpoint.address) as channel, suppress(grpc.RpcError):
@@ -123,11 +123,13 @@ def wait_out_backoff(endpoint: Endpoint) -> None:
 
 
 def why_unreachable(endpoint: Endpoint, credentials: Credentials) -> str | None:
-    """Connect again with Python's `ssl`, and return why the server cannot be used.
+    """Return an error message that explains why grpcio could not connect to a server.
+
+    grpcio's own errors say too little, so this opens a test connection with Python's
+    `ssl`. For a plaintext endpoint, it checks only whether the server requires TLS.
 
     Returns:
-        None if that finds no reason. For a plaintext endpoint, the only reason that it
-        finds is that the server requires TLS.
+        None if the test connection shows no cause.
     """
     context = credentials.tls() if endpoint.is_tls else _any_certificate()
     try:

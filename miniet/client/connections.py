@@ -1,7 +1,7 @@
 """Opens sockets and HTTP connections, and holds the rule for proxies.
 
-Loopback traffic never goes through the environment's proxy, as in Go. Only a remote
-Prometheus is reached through one; connections to etcd are always direct.
+miniet obeys `http_proxy` and `https_proxy` only for a Prometheus that is not on
+loopback. Connections to etcd never use a proxy.
 """
 
 import os

@@ -37,11 +37,14 @@ STALE_TOKEN = ("invalid auth token", "revision of auth store is old")
 _ATTEMPTS = re.compile(r"failed to connect to all addresses; last error: \w+: \S+: ")
 """The part of gRPC's error text before the reason."""
 _UNSUPPORTED_KEY = re.compile(r"ALERT_HANDSHAKE_FAILURE|NO_COMMON_SIGNATURE")
-"""How grpcio's TLS fails if the server or the client has a P-521 or Ed25519 key."""
+"""Matches grpcio's handshake error for a certificate with a P-521 or Ed25519 key."""
 
 
 class _NotSentError(ClientError):
-    """grpcio's TLS could not connect. The client's next call will use the relay."""
+    """A request was not sent, because grpcio's TLS handshake failed.
+
+    It is safe to repeat: the client then connects with Python's TLS (`tls_relay`).
+    """
 
 
 class EtcdClient(Calls):
@@ -122,7 +125,11 @@ class EtcdClient(Calls):
         self._closer.close(old)  # it would keep trying to connect
 
     def _with_any_tls[Result](self, attempt: Callable[[], Result]) -> Result:
-        """Run `attempt`, and once more through the relay if grpcio's TLS fails."""
+        """Make a call; if grpcio's TLS handshake fails, repeat it with Python's TLS.
+
+        Args:
+            attempt: makes the call on the client's current channel.
+        """
         if not self._is_relayed:
             try:
                 return attempt()

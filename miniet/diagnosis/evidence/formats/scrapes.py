@@ -98,8 +98,9 @@ def parse_scrapes(text: str, name: str) -> list[Evidence]:
 def _target_labels(text: str) -> list[str]:
     """Return "instance", and the labels that tell apart targets with the same instance.
 
-    Prometheus adds such labels in `/federate`. To find them, compare the labels of the
-    RSS metric, which has exactly one series for each target.
+    In the output of `/federate`, two targets may differ only in `job` or `cluster`.
+    Each target has one series of `process_resident_memory_bytes`, so such a label is
+    one in which two of these series differ.
     """
     first: dict[str | None, set[tuple[str, str]]] = {}
     names: set[str] = set()

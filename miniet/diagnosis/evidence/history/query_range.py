@@ -128,7 +128,7 @@ def joined(rows: Iterable[Row]) -> list[Row]:
 
 
 def _current_values(rows: Sequence[Row]) -> dict[float, float]:
-    """Merge the rows of one series into one value for each time."""
+    """Return a series' values by timestamp, from `rows` that may overlap in time."""
     if all(row.labels == rows[0].labels for row in rows):
         return {at: value for row in rows for at, value in row.values.items()}
     # For minutes after a change of metadata, Prometheus repeats the old row's last
