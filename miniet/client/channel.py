@@ -113,8 +113,8 @@ def wait_out_backoff(endpoint: Endpoint) -> None:
     attempt to reconnect. So if one client stayed open during the outage, even a new
     client fails until that delay has passed.
     """
-    # To share that delay, the channel below needs default options too, and so it obeys
-    # `http_proxy`. Do not open it if gRPC would send it to a proxy.
+    # Only a channel with default options shares the other clients' reconnect delay, but
+    # such a channel obeys `http_proxy`. Skip the wait if it would go to a proxy.
     if is_proxied_by_grpc(endpoint.host):
         return
     with grpc.insecure_channel(endpoint.address) as channel, suppress(grpc.RpcError):

@@ -98,9 +98,9 @@ def parse_scrapes(text: str, name: str) -> list[Evidence]:
 def _target_labels(text: str) -> list[str]:
     """Return "instance", and the labels that tell apart targets with the same instance.
 
-    In the output of `/federate`, two targets may differ only in `job` or `cluster`.
-    Each target has one series of `process_resident_memory_bytes`, so such a label is
-    one in which two of these series differ.
+    In the output of `/federate`, two targets can share an `instance` and differ in a
+    label such as `job`. Each target has one series of `process_resident_memory_bytes`,
+    so comparing the labels of those series shows which labels differ.
     """
     first: dict[str | None, set[tuple[str, str]]] = {}
     names: set[str] = set()
