@@ -198,6 +198,11 @@ _GATE_OF_FLAG = {
 them."""
 
 
+def compaction_interval_s(retention_s: float) -> float:
+    """Return the time between two compactions with --auto-compaction-mode=periodic."""
+    return min(retention_s, 3600)
+
+
 @dataclass(frozen=True, slots=True)
 class LogPosition:
     """A member's applied index, and the indexes of its last raft snapshots."""

@@ -7,9 +7,8 @@ from collections import deque
 from typing import Final, Protocol
 
 from miniet.clock import Clock
-from miniet.releases import REVISION_COMPACTION_S
+from miniet.releases import REVISION_COMPACTION_S, compaction_interval_s
 
-_HOUR_S: Final = 3600.0
 _SAMPLES_PER_INTERVAL: Final = 10
 
 
@@ -46,7 +45,7 @@ class PeriodicCompactor:
 
     def __init__(self, clock: Clock, period_s: float) -> None:
         self._clock = clock
-        self._interval_s = min(period_s, _HOUR_S)
+        self._interval_s = compaction_interval_s(period_s)
         self._pause_s = self._interval_s / _SAMPLES_PER_INTERVAL
         self._period_s = period_s
         # Sampled revisions as (expiry time, revision), oldest first. A sample expires

@@ -245,6 +245,12 @@ def parse_flag(name: str, text: str, mode: str = "periodic") -> Any:
         return None
 
 
+def locks_backend(value_of: Callable[[str], str | None]) -> bool:
+    """Return whether a flag locks the backend in memory; `value_of` looks up a flag."""
+    names = ("memory-mlock", "experimental-memory-mlock")
+    return any(parse_flag(name, value_of(name) or "") for name in names)
+
+
 def is_same_value(name: str, one: str, other: str) -> bool:
     """Return whether two spellings of a setting have the same effect."""
     if name == _RETENTION:  # etcd logs 1 hour as 1h0m0s, and 1000 revisions as 1µs

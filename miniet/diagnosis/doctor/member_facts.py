@@ -20,7 +20,7 @@ from miniet.memory.predict.go_model import parse_go_limit, parse_gogc
 from miniet.memory.predict.limit import CACHE_BYTES
 from miniet.memory.predict.raft_log import CATCH_UP
 from miniet.probe.counts import ASSUMED_KEY_BYTES
-from miniet.probe.flags import parse_flag
+from miniet.probe.flags import locks_backend
 from miniet.probe.metrics import STARTED, MetricSample
 from miniet.probe.traffic import Traffic
 from miniet.releases import QUOTA_BYTES, WAL_SEGMENT_BYTES, release_of
@@ -342,9 +342,7 @@ class MemberFacts(Traffic):
     @property
     def lockable_bytes(self) -> int:
         """The bytes of the database that --memory-mlock locks at startup."""
-        names = ("memory-mlock", "experimental-memory-mlock")
-        is_set = any(parse_flag(name, self.setting(name)) for name in names)
-        return is_set * self.counts.backend_size_bytes
+        return locks_backend(self.setting) * self.counts.backend_size_bytes
 
     @property
     def locked_bytes(self) -> int:

@@ -11,7 +11,11 @@ from miniet.diagnosis.doctor.rates import peak_growth
 from miniet.diagnosis.doctor.thresholds import QUOTA_SHARE, ROOMY_SHARE, WASTE_BYTES_MIN
 from miniet.memory.predict.planned_member import pair_bytes
 from miniet.probe.flags import parse_flag
-from miniet.releases import BATCH_OPERATIONS, REVISION_COMPACTION_S
+from miniet.releases import (
+    BATCH_OPERATIONS,
+    REVISION_COMPACTION_S,
+    compaction_interval_s,
+)
 from miniet.server.settings.durations import NS_PER_S
 
 HOUR_S = 3600
@@ -155,10 +159,9 @@ def fitting_retention(
 
 def kept_s(case: Case, retention: float) -> float:
     """Return the age of the oldest revision right before a compaction."""
-    # Add one compaction interval. It equals the retention, except that etcd's own
-    # compactor runs at least hourly.
+    # Add one compaction interval. For kube-apiserver, it equals the retention.
     is_external = case.evidence.context.has_apiserver_compaction
-    return retention + (retention if is_external else min(retention, HOUR_S))
+    return retention + (retention if is_external else compaction_interval_s(retention))
 
 
 def retained_batch_bytes(case: Case, retention: float) -> int:

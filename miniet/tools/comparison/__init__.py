@@ -7,7 +7,8 @@ mirror           keeps a second etcd in the same state, to measure its heap
 mirrored_calls   the experiment's client, which feeds the mirror
 meters           measures a stage on the node, or on the two etcds
 heap             splits a real etcd's live heap into the structures
-result           the readings of each stage, and their rows
-table            lays out the rows in 80 columns
+revisions        counts the revisions in a real etcd's backend
+result           the readings of each stage, and their table
 notes            what each row holds, what bounds it and what frees it
+remarks          what a run could not measure, and why
 """

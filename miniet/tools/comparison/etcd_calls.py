@@ -3,11 +3,12 @@
 from collections.abc import Iterable
 from datetime import timedelta
 from math import inf
+from pathlib import Path
 from typing import Any
 
 from google.protobuf.message import Message
 
-from miniet.client import SlowClient
+from miniet.client import ClientError, SlowClient
 from miniet.client.calls import LONG_TIMEOUT_S, Event
 from miniet.client.connections import http_opener
 from miniet.client.watch import WatchStream
@@ -16,7 +17,10 @@ from miniet.embedded.cluster.member import Member
 from miniet.embedded.processes.process import pause
 from miniet.node.toy_node import ELECTION_TIMEOUT_S, STRUCTURES
 from miniet.pb import rpc_pb2 as pb
+from miniet.releases import BATCH_S
 
+COMMIT_WAIT_S = 3 * BATCH_S
+"""Long enough for etcd, with its default flags, to commit the writes so far."""
 _POLL_S = 0.05
 _PAGE_TIMEOUT_S = 300
 _PROBE_ID = 1 << 40  # etcd numbers the experiment's watchers from 0
@@ -41,6 +45,11 @@ class EtcdCalls(SlowClient):
         """The etcd process."""
         return self._member
 
+    @property
+    def backend_path(self) -> Path:
+        """The backend's file."""
+        return self._member.data_dir / "member/snap/db"
+
     def call[Response: Message](
         self,
         method: str,
@@ -55,6 +64,19 @@ class EtcdCalls(SlowClient):
             self._ttl_s[response.ID] = response.TTL
             self._expiry_s[response.ID] = self._now_s + response.TTL
         return response
+
+    def _error(self, method: str, error: Any) -> ClientError:
+        """Name authentication as the cause if etcd requires a user for a call."""
+        found = super()._error(method, error)
+        # UserAdd returns the same text if the name of the new user is empty.
+        if "user name is empty" not in str(found) or method.endswith("/UserAdd"):
+            return found
+        return ClientError(
+            "compare_memory cannot measure an etcd with authentication enabled, "
+            "because its client has no user; run such an etcd yourself, and measure it "
+            f"with `miniet doctor --user` ({found})",
+            found.code,
+        )
 
     def read_page(self, path: str) -> str:
         """Return the text of one of etcd's HTTP pages, such as `/debug/vars`."""

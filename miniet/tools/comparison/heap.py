@@ -11,6 +11,7 @@ from miniet.probe.heap_owners import KEY_BYTES_MAX, Owner, owner_of
 from miniet.probe.heap_profile import parse_text, sampling_rate
 from miniet.probe.metrics import Metrics
 from miniet.tools.comparison.etcd_calls import EtcdCalls
+from miniet.tools.comparison.revisions import count_revisions
 
 SAMPLING_RATE = 16_384
 """Bytes between two samples of the heap profile. Go's default is 512 KiB."""
@@ -25,6 +26,7 @@ class LiveHeap:
     key_count: int
     lease_count: int
     watcher_count: int
+    revision_count: int | None
     structures: dict[str, int]
     is_coarse: bool = False
     has_watch_streams: bool = False
@@ -50,7 +52,7 @@ def read_live_heap(
         int(metrics.get(f"etcd_debugging_mvcc_{name}_total") or 0)
         for name in ("keys", "watcher", "watch_stream")
     )
-    counts = key_count, len(etcd.leases()), watcher_count
+    counts = key_count, len(etcd.leases()), watcher_count, count_revisions(etcd)
     for _ in range(3):  # the second collection empties gRPC's buffer pools
         text = etcd.read_page("/debug/pprof/heap?gc=1&debug=1")
     profile, rate = parse_text(text, by_size=True), sampling_rate(text)

@@ -15,7 +15,8 @@ from miniet.memory.go_sizes import Go
 from miniet.memory.process import ProcessMemory, read_process, reset_peak
 from miniet.memory.structures import ON_HEAP, NodeSizes, Sizes, traced_sizes
 from miniet.node.toy_node import ToyNode
-from miniet.tools.comparison.etcd_calls import EtcdCalls
+from miniet.probe.health import parse_alarms
+from miniet.tools.comparison.etcd_calls import COMMIT_WAIT_S, EtcdCalls
 from miniet.tools.comparison.heap import LiveHeap, read_live_heap
 from miniet.tools.comparison.mirrored_calls import MirroredCalls
 from miniet.tools.comparison.result import (
@@ -26,8 +27,6 @@ from miniet.tools.comparison.result import (
     EtcdReading,
     NodeReading,
 )
-
-_COMMIT_WAIT_S = 0.3  # etcd commits every 100 ms
 
 
 class NodeMeter:
@@ -72,6 +71,7 @@ class NodeMeter:
             key_count=self._node.key_index.live_count,
             lease_count=len(self._node.lessor),
             watcher_count=len(self._node.watchers),
+            revision_count=self._node.key_index.revision_count,
         )
 
     def has_new_requests(self) -> bool:
@@ -110,6 +110,11 @@ class EtcdMeter:
         self.begin()
         self.empty = self.end().sizes
 
+    @property
+    def failure(self) -> str:
+        """Why the second etcd no longer matches the first; empty while it does."""
+        return self._calls.mirror.failure
+
     def begin(self) -> None:
         self._requests_before = self._calls.request_count
         self._pid_before = self._first.pid
@@ -126,7 +131,7 @@ class EtcdMeter:
     def end(self) -> EtcdReading:
         self._calls.reconnect()
         self._calls.mirror.wait()
-        pause(_COMMIT_WAIT_S)
+        pause(COMMIT_WAIT_S)
         self._calls.revision()  # a read waits for a running commit
         process = self._read_peak()
         memstats = _memstats(self._calls)
@@ -169,6 +174,8 @@ class EtcdMeter:
             key_count=heap.key_count if heap else None,
             lease_count=heap.lease_count if heap else None,
             watcher_count=heap.watcher_count if heap else None,
+            revision_count=heap.revision_count if heap else None,
+            alarms=tuple(sorted({each.kind for each in parse_alarms(status.errors)})),
         )
 
     def _read_peak(self) -> ProcessMemory | None:
@@ -181,8 +188,7 @@ class EtcdMeter:
 
     def _process(self) -> ProcessMemory | None:
         try:
-            path = self._first.data_dir / "member/snap/db"
-            return read_process(self._first.pid, mapped_path=path)
+            return read_process(self._first.pid, mapped_path=self._calls.backend_path)
         except OSError:  # there is neither /proc nor `ps`
             return None
 

@@ -112,7 +112,7 @@ class Mirror:
         directory, needed_bytes = self._first.member.data_dir, _FREE_BYTES_MIN
         with suppress(OSError):
             if method.endswith("/Defragment"):
-                needed_bytes += (directory / "member/snap/db").stat().st_size
+                needed_bytes += self._first.backend_path.stat().st_size
             if not self.failure and shutil.disk_usage(directory).free < needed_bytes:
                 self._give_up("was stopped because the disk was nearly full")
 

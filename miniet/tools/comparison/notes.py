@@ -1,13 +1,21 @@
 """The notes below the table: what each row holds, what bounds it and what frees it.
 
 A run decides only which notes are printed, and in which order. Their text depends on
-the release and the flags, so it must be true for every experiment.
+the release and etcd's settings, so it must be true for every experiment.
 """
 
 from collections.abc import Mapping, Sequence
 
-from miniet.common.units import MIB
-from miniet.releases import Release, Truncation
+from miniet.common.units import MIB, format_seconds
+from miniet.probe.flags import Settings, locks_backend, parse_flag
+from miniet.releases import (
+    MAX_WALS,
+    REVISION_COMPACTION_S,
+    Release,
+    Truncation,
+    compaction_interval_s,
+)
+from miniet.server.settings.durations import NS_PER_S
 from miniet.tools.comparison.result import (
     GARBAGE,
     MAPPED,
@@ -18,16 +26,14 @@ from miniet.tools.comparison.result import (
     shows_stacks,
 )
 
+_AUTO_COMPACTION = "auto-compaction"
 _GROWTH_BYTES_MIN = MIB
 _GROWTH_SHARE_MIN = 1 / 5  # of the largest growth
 _GARBAGE_GROWTH_BYTES_MIN = 16 * MIB
 
 
 def row_notes(
-    stages: Sequence[Stage],
-    empty: Mapping[str, int],
-    release: Release,
-    rule: Truncation,
+    stages: Sequence[Stage], empty: Mapping[str, int], texts: Mapping[str, str]
 ) -> list[str]:
     """Return a note for each row that grew, largest growth first.
 
@@ -36,8 +42,14 @@ def row_notes(
 
     Args:
         empty: etcd's sizes before the experiment; empty if no etcd ran.
+        texts: the result of `note_texts`.
     """
-    columns = [_sizes(stage) for stage in stages]
+    on_etcd = [stage.etcd for stage in stages if stage.etcd]
+    on_node = [stage.node for stage in stages if stage.node]
+    columns: list[Mapping[str, int]] = [each.sizes for each in on_etcd] or [
+        each.sizes | each.sizes.etcd | {TEMPORARY: each.temporary_bytes}
+        for each in on_node
+    ]
 
     def growth(name: str) -> int:
         return max(column.get(name, 0) for column in columns) - empty.get(name, 0)
@@ -48,43 +60,57 @@ def row_notes(
     largest_bytes = max(growth(name) for name in rows if name != MAPPED)
     least_bytes = max(_GROWTH_BYTES_MIN, _GROWTH_SHARE_MIN * largest_bytes)
     rows = [name for name in rows if growth(name) >= least_bytes]
+    if _AUTO_COMPACTION in texts:
+        rows.append(_AUTO_COMPACTION)
+    if any(each.lease_count for side in (on_etcd, on_node) for each in side):
+        rows.append("leases")
     if growth(TEMPORARY) >= least_bytes:
         rows.append(TEMPORARY)
-    if on_etcd := [stage.etcd for stage in stages if stage.etcd]:
+    if on_etcd:
         is_unknown = any(GARBAGE not in column for column in columns)
         if is_unknown or growth(GARBAGE) >= _GARBAGE_GROWTH_BYTES_MIN:
             rows.append(GARBAGE)
         if shows_stacks(on_etcd):
             rows.append("stacks")
         rows.append("WAL")
-    texts = note_texts(release, rule)
     return [f"{name}: {texts[name]}" for name in rows]
 
 
-def _sizes(stage: Stage) -> Mapping[str, int]:
-    """Return the sizes to explain: etcd's, or else the node's with its estimates."""
-    if stage.etcd:
-        return stage.etcd.sizes
-    node = stage.node
-    assert node
-    return node.sizes | node.sizes.etcd | {TEMPORARY: node.temporary_bytes}
+def note_texts(
+    release: Release,
+    rule: Truncation,
+    arguments: Sequence[str],
+    variables: Mapping[str, str],
+) -> dict[str, str]:
+    """Return the note of each row. With the row's name, a note fits in three lines.
 
-
-def note_texts(release: Release, rule: Truncation) -> dict[str, str]:
-    """Return the note of each row. With the row's name, a note fits in three lines."""
-    return {
+    Args:
+        arguments: the flags on etcd's command line.
+        variables: etcd's environment.
+    """
+    flags = Settings.read(arguments, None, lambda _: None).values
+    schedule = _auto_compaction(flags)
+    default = (
+        "" if schedule else ", which is off by default (--auto-compaction-retention),"
+    )
+    return ({_AUTO_COMPACTION: schedule} if schedule else {}) | {
         "raft log": _raft_log(release, rule),
         "keyIndex": _key_index(release),
         "lease heap": (
-            "A lease stays until it expires or is revoked, even without keys. Only the "
-            "quota bounds their number. Each attached key costs more. By default, a "
-            "restart renews every TTL. Emptied maps keep their size until a restart."
+            "Each lease costs memory, even without keys, and each attached key costs "
+            "more. Only a quota bounds their number. Emptied maps keep their size "
+            "until a restart."
+        ),
+        "leases": (
+            "A lease stays until it expires or is revoked. A restart or an election "
+            "renews every lease that has no checkpoint, so its keys can outlive the "
+            "TTL. On a real etcd, the TTL also runs down outside advance()."
         ),
         "watchers": (
-            "Each watch stream has stacks and a queue of up to "
+            "Each watcher costs memory, even if idle. Each stream has a queue of up to "
             f"{release.watch_channel_slots:,} responses of any size. A watcher that "
-            "is behind also loads the events that it missed. Reading frees the "
-            "events, and closing the stream frees the rest."
+            "is behind also loads the events it missed. Reading frees events, and "
+            "closing the stream frees the rest."
         ),
         OTHER: (
             "These include the backend's buffers, which grow with the largest batch of "
@@ -95,29 +121,70 @@ def note_texts(release: Release, rule: Truncation) -> dict[str, str]:
             "A stage allocated and freed these: the values of any range, truncated log "
             f"entries, and the experiment's own objects. {_range(release)}"
         ),
-        GARBAGE: (
-            "It starts near 25 MiB. Steady writes add about as much as is live (GOGC), "
-            "and a large range, delete, defragmentation or restart more, for minutes. "
-            f"{_range(release)}"
-        ),
+        GARBAGE: _garbage(release, variables),
         "stacks": (
             "Each connection and each open stream has goroutines with stacks, which "
             "GOGC does not bound. Closing frees them, although that can wait for a "
             "garbage collection. The RSS falls only later."
         ),
-        MAPPED: _mapped_backend(release),
+        MAPPED: _mapped_backend(release, flags),
         "backend": (
-            "Each put or delete adds a revision. Compaction, which is off by default "
-            '(--auto-compaction-retention), lowers "in use", and writes reuse the '
-            'rest. Only a defragmentation shrinks the file to "in use", and it needs '
-            "memory."
+            f'Each put or delete adds a revision. Compaction{default} lowers "in use", '
+            'and writes reuse the rest. Only a defragmentation shrinks the file to "in '
+            'use", and it needs memory.'
         ),
-        "WAL": (
-            "Two files of 61 MiB are the minimum, and no flag changes that. Each write "
-            "adds to it. Files beyond --max-wals (default 5) are deleted only after a "
-            "snapshot, within 30 s. A lower --snapshot-count deletes them sooner."
-        ),
+        "WAL": _wal(flags),
     }
+
+
+def _auto_compaction(flags: Mapping[str, str]) -> str:
+    """Return when etcd compacts by itself, and how far; empty if it never does."""
+    mode = flags.get("auto-compaction-mode", "periodic")
+    name = "auto-compaction-retention"
+    if not (retention := parse_flag(name, flags.get(name, ""), mode)):
+        return ""
+    if mode == "revision":
+        interval = _duration(REVISION_COMPACTION_S)
+        return (
+            f"It first runs {interval} after each startup, and then every {interval}. "
+            f"Each run keeps the history of the last {retention:,} revisions; here, a "
+            "txn or a range delete counts as one."
+        )
+    period_s = retention / NS_PER_S
+    period, interval = map(_duration, (period_s, compaction_interval_s(period_s)))
+    return (
+        f"It first runs {period} after each startup, and then every {interval}. Each "
+        f"run keeps the history of the last {period}, so the first one frees nothing "
+        "that was written since the startup."
+    )
+
+
+def _duration(seconds: float) -> str:
+    return f"{seconds:g}s" if seconds % 1 else format_seconds(seconds)
+
+
+def _garbage(release: Release, variables: Mapping[str, str]) -> str:
+    amount = "about as much as is live (GOGC)"
+    if variables.get("GOGC") or variables.get("GOMEMLIMIT"):
+        amount = "what GOGC and GOMEMLIMIT allow"
+    return (
+        f"It starts near 25 MiB. Writes and backups add {amount}, and a large range, "
+        f"delete, defrag or restart more, for minutes. {_range(release)}"
+    )
+
+
+def _wal(flags: Mapping[str, str]) -> str:
+    start = (
+        "Two files of 61 MiB are the minimum, and no flag changes that. Each write "
+        "adds to it."
+    )
+    kept = parse_flag("max-wals", flags.get("max-wals", str(MAX_WALS)))
+    if kept == 0:
+        return f"{start} With --max-wals=0, no file is ever deleted."
+    return (
+        f"{start} Files beyond --max-wals={kept} are deleted only after a snapshot, "
+        "within 30 s. A lower --snapshot-count deletes them sooner."
+    )
 
 
 def _raft_log(release: Release, rule: Truncation) -> str:
@@ -158,12 +225,17 @@ def _range(release: Release) -> str:
     return "Paginate ranges; a sorted limit can still load every value."
 
 
-def _mapped_backend(release: Release) -> str:
+def _mapped_backend(release: Release, flags: Mapping[str, str]) -> str:
     spare = ""
     if step_mib := release.file_step_bytes // MIB:
         spare = f', which can exceed "backend" by {step_mib} MiB'
-    return (
+    pages = (
         "These are the pages that writes, ranges and compactions have read, or all "
-        "after a restart or defragmentation. The kernel can reclaim them. "
-        f"--quota-backend-bytes bounds the file{spare}."
+        "after a restart or defragmentation. The kernel can reclaim them."
     )
+    if locks_backend(flags.get):
+        pages = "With mlock, the whole file is resident; the kernel cannot reclaim it."
+    name = "quota-backend-bytes"
+    is_unlimited = (parse_flag(name, flags.get(name, "")) or 0) < 0
+    bound = "No quota" if is_unlimited else f"--{name}"
+    return f"{pages} {bound} bounds the file{spare}."

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from operator import attrgetter
 from textwrap import fill
 
 from miniet.common.table import WIDTH, bottom_aligned, column_widths, span, table_lines
@@ -17,6 +18,12 @@ TEMPORARY = "peak of temporary objects"
 _TOTAL = "total (RSS)"
 _STACKS = "  of which stacks"
 _IN_USE = "  of which in use"
+_COUNTS = {
+    "live keys": attrgetter("key_count"),
+    "revisions": attrgetter("revision_count"),
+    "leases": attrgetter("lease_count"),
+    "watchers": attrgetter("watcher_count"),
+}
 _HEADING_WIDTH_MAX = 16
 _SHOWN_BYTES_MIN = MIB // 2
 _SHOWN_STACK_BYTES_MIN = 4 * MIB  # an empty etcd has about 1 MiB
@@ -36,6 +43,8 @@ class NodeReading:
         includes the experiment's own objects, such as a list of values to put.
     in_use_bytes: the part of the backend that is not free pages.
     key_count, lease_count, watcher_count: the live keys, the leases and the watchers.
+    revision_count: the revisions in the keyIndex. Each put and each deleted key adds
+        one, which stays until a compaction drops it.
     """
 
     heap_bytes: int
@@ -49,6 +58,7 @@ class NodeReading:
     key_count: int
     lease_count: int
     watcher_count: int
+    revision_count: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +84,9 @@ class EtcdReading:
         count compacted pages until the next write.
     key_count, lease_count, watcher_count: the live keys, the leases and the watchers.
         They are None if `heap_bytes` is.
+    revision_count: as on the node, but counted in the backend's file. It is None if
+        `heap_bytes` is, or if the file lagged behind a compaction or the last write.
+    alarms: the active alarms, such as "NOSPACE".
     """
 
     heap_bytes: int | None
@@ -89,6 +102,8 @@ class EtcdReading:
     key_count: int | None
     lease_count: int | None
     watcher_count: int | None
+    revision_count: int | None
+    alarms: tuple[str, ...]
 
     @property
     def noise_bytes(self) -> int:
@@ -124,14 +139,16 @@ class MemoryComparison:
         on_node = [stage.node for stage in self.stages if stage.node]
         shown = shown_structures(self.stages)
         if on_etcd:
-            rows = [*_etcd_rows(on_etcd, shown), *_count_rows(on_etcd)]
+            rows = [*_etcd_rows(on_etcd, shown), *_count_rows(on_etcd, on_node)]
+            if any(each.alarms for each in on_etcd):
+                rows.append(("Alarm", *(",".join(r.alarms) or "none" for r in on_etcd)))
         else:
             estimates = _by_name([each.sizes.etcd for each in on_node], shown)
             rows = [*_section("Memory, estimated (no etcd ran)", estimates)]
         if on_node:
             rows += _node_rows(on_node, shown)
         if not on_etcd:
-            rows += _count_rows(on_node)
+            rows += _count_rows([], on_node)
         names = [escape(stage.name) for stage in self.stages]
         text = _table(f"etcd {self.version}, MiB", names, rows)
         notes = "\n".join(map(_wrapped, self.summary.split("\n")))
@@ -143,8 +160,15 @@ Row = Sequence[str]
 
 
 def _table(title: str, names: Sequence[str], rows: Sequence[Row]) -> str:
-    """Return the table. Stages that do not fit continue in another table below it."""
+    """Return the table. Stages that do not fit continue in another table below it.
+
+    After an error, one side's rows can have fewer cells. Their last cells stay blank.
+    """
     header = [title, *(fill(name, _HEADING_WIDTH_MAX) for name in names)]
+    rows = [
+        row if isinstance(row, str) else [*row, *[""] * (len(header) - len(row))]
+        for row in rows
+    ]
     widths = column_widths([header, *(r for r in rows if not isinstance(r, str))])
     parts: list[list[int]] = []
     for column in range(1, len(widths)):
@@ -231,18 +255,25 @@ def _node_rows(readings: Sequence[NodeReading], shown: list[str]) -> Iterator[Ro
     return _section("The toy node, measured", values)
 
 
-def _count_rows(readings: Sequence[NodeReading | EtcdReading]) -> list[Row]:
-    """Return the section of counts, without those that are always zero or unknown."""
-    counts = {
-        "live keys": [each.key_count for each in readings],
-        "leases": [each.lease_count for each in readings],
-        "watchers": [each.watcher_count for each in readings],
-    }
-    rows = [
-        (f"  {name}", *("?" if count is None else f"{count:,}" for count in row))
-        for name, row in counts.items()
-        if set(row) not in ({0}, {None})
-    ]
+def _count_rows(
+    on_etcd: Sequence[EtcdReading], on_node: Sequence[NodeReading]
+) -> list[Row]:
+    """Return the section of counts, without those that are always zero or unknown.
+
+    A count on which the two sides differ gets a row for each side.
+    """
+    rows: list[Row] = []
+    for name, count_of in _COUNTS.items():
+        of_etcd, of_node = [*map(count_of, on_etcd)], [*map(count_of, on_node)]
+        if of_etcd and of_node and of_etcd != of_node:
+            sides = {f"{name} (etcd)": of_etcd, f"{name} (toy node)": of_node}
+        else:
+            sides = {name: of_etcd or of_node}
+        if any((*of_etcd, *of_node)) or {0, None} <= {*of_etcd}:
+            rows += (
+                (f"  {label}", *("?" if n is None else f"{n:,}" for n in counts))
+                for label, counts in sides.items()
+            )
     return ["Counts", *rows] if rows else []
 
 

@@ -4,35 +4,32 @@ import inspect
 import os
 import sys
 import tracemalloc
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field
+from itertools import zip_longest
 from typing import Any, Protocol
 
 from miniet.common.callbacks import check_result
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.terminal import escape
-from miniet.common.units import MIB
 from miniet.embedded.cluster.cluster import Cluster
 from miniet.embedded.cluster.member import Member
 from miniet.embedded.cluster.real_etcd import release_of_binary
 from miniet.memory.go_numbers import go_integer
 from miniet.memory.predict import profile_of
-from miniet.memory.structures import ON_HEAP
 from miniet.node import limits
 from miniet.node.settings import emulated, truncation
 from miniet.node.toy_node import ToyNode
-from miniet.releases import QUOTA_BYTES
+from miniet.releases import QUOTA_BYTES, Release
 from miniet.server.errors import StartError
-from miniet.tools.comparison import arguments
+from miniet.tools.comparison import arguments, remarks
 from miniet.tools.comparison.etcd_calls import EtcdCalls
 from miniet.tools.comparison.heap import SAMPLING_RATE
 from miniet.tools.comparison.meters import EtcdMeter, NodeMeter
 from miniet.tools.comparison.mirrored_calls import MirroredCalls
-from miniet.tools.comparison.notes import row_notes
+from miniet.tools.comparison.notes import note_texts, row_notes
 from miniet.tools.comparison.result import (
-    MAPPED,
-    OTHER,
     EtcdReading,
     MemoryComparison,
     NodeReading,
@@ -59,11 +56,49 @@ class _Meter[Reading](Protocol):
 
 @dataclass(slots=True)
 class _Run[Reading]:
-    """The stages of the experiment on one side."""
+    """The finished stages of the experiment on one side, with their names."""
 
-    names: list[str] = field(default_factory=list)
-    readings: list[Reading] = field(default_factory=list)
+    stages: list[tuple[str, Reading]] = field(default_factory=list)
     has_unmeasured_requests: bool = False
+
+
+@dataclass(slots=True)
+class _Measured:
+    """All that was measured so far. It outlives an error in a later stage."""
+
+    on_node: _Run[NodeReading] = field(default_factory=_Run)
+    on_etcd: _Run[EtcdReading] = field(default_factory=_Run)
+    etcd_meter: EtcdMeter | None = None
+
+    def stages(self) -> tuple[Stage, ...]:
+        """Pair the two sides' stages. A side that has not reached one has None."""
+        pairs = zip_longest(
+            self.on_node.stages, self.on_etcd.stages, fillvalue=(None, None)
+        )
+        return tuple(
+            Stage((name if node else etcd_name) or "", node, etcd)
+            for (name, node), (etcd_name, etcd) in pairs
+        )
+
+    def result(
+        self, release: Release, texts: Mapping[str, str], ending: str
+    ) -> MemoryComparison:
+        """Return the stages with their notes; `ending` is the last remark, if any."""
+        stages, meter = self.stages(), self.etcd_meter
+        found: list[str] = []
+        if meter:
+            found += remarks.heap_remarks(
+                stages, meter.failure, has_collected_first=meter.has_collected_first
+            )
+        if self.on_node.has_unmeasured_requests or self.on_etcd.has_unmeasured_requests:
+            found.append(
+                "Requests after the last yield were not measured; add a yield."
+            )
+        found += *remarks.excess_remarks(stages), *remarks.unmeasured_remarks(stages)
+        empty = meter.empty if meter and self.on_etcd.stages else {}
+        notes = "\n".join(row_notes(stages, empty, texts))
+        parts = notes, escape(" ".join([*found, ending]).strip())
+        return MemoryComparison(release.name, stages, "\n\n".join(filter(None, parts)))
 
 
 def compare_memory(
@@ -84,6 +119,9 @@ def compare_memory(
             yield "defragmented"
 
         print(miniet.compare_memory(experiment, "etcd", snapshot_count=100))
+
+    If a stage raises, or after Ctrl-C, the table of the finished stages is added to the
+    exception's notes, which its traceback prints. etcd's authentication must stay off.
 
     etcd gets a quota of 8 GiB, and inherits variables such as `GOGC`, but no `ETCD_*`.
     Before 3.5.14, it has no flag for `snapshot_catchup_entries`.
@@ -136,86 +174,25 @@ def compare_memory(
     )
     rule = truncation(release, settings.get("snapshot_count"), catchup_entries)
     flags = arguments.flags_of(binary, settings) if binary else []
+    texts = note_texts(release, rule, flags, os.environ)
 
-    on_node: _Run[NodeReading] | None = None
-    on_etcd: _Run[EtcdReading] | None = None
-    empty: Mapping[str, int] = {}
-    notes: list[str] = []
-    with ExitStack() as stack:
-        was_tracing = stack.enter_context(_restoring_tracemalloc())
-        if node:
-            on_node = _run_on_node(experiment, settings)
-            if not was_tracing:
-                tracemalloc.stop()
-        if binary:
-            _show_progress(f"starting etcd {release.name}")
-            # Programs that compare with the node rely on `heap_bytes` being a number.
-            # With node=False, an undisturbed RSS matters more.
-            first_flags = [*flags, "--enable-pprof"] if node else flags
-            calls = _start_etcds(binary, first_flags, stack)
-            meter = EtcdMeter(
-                calls, profile_of(release.name).go, may_collect_first=node
-            )
-            on_etcd = _run(experiment, calls, meter, f"etcd {release.name}")
-            empty = meter.empty
-            notes += _mirror_notes(meter, calls.mirror.failure, on_etcd.readings[-1])
-
-    stages = _paired(on_node, on_etcd)
-    if any(run and run.has_unmeasured_requests for run in (on_node, on_etcd)):
-        notes.append("Requests after the last yield were not measured; add a yield.")
-    notes += _excess_note(stages)
-    notes += _unmeasured_notes(stages[-1])
-    parts = "\n".join(row_notes(stages, empty, release, rule)), escape(" ".join(notes))
-    return MemoryComparison(release.name, stages, "\n\n".join(filter(None, parts)))
-
-
-def _mirror_notes(meter: EtcdMeter, failure: str, last: EtcdReading) -> Iterator[str]:
-    """Yield a note if the second etcd could not measure the heap."""
-    if last.heap_bytes is None:
-        yield (
-            "The rows with ? are unknown: they are measured on a second etcd, "
-            f"which {failure}."
-        )
-    elif meter.has_collected_first:
-        yield (
-            f"The second etcd {failure}, so the heap was measured on the first; that "
-            "forces garbage collections, which can lower the RSS of later stages."
-        )
-    if last.heap_bytes is not None and OTHER not in last.sizes:
-        yield "etcd's heap profile is off, so the rows with ? are unknown."
-
-
-def _excess_note(stages: Iterable[Stage]) -> Iterator[str]:
-    """Yield a note on the stage whose rows exceed its RSS by most, if there is one."""
-    excess_bytes, name = 0, ""
-    for stage in stages:
-        if stage.etcd and "RSS" in (sizes := stage.etcd.sizes):
-            rows = sum(sizes.get(each, 0) for each in (*ON_HEAP, OTHER, MAPPED))
-            excess_bytes, name = max(
-                (excess_bytes, name), (rows - sizes["RSS"], stage.name)
-            )
-    if excess_bytes >= MIB / 20:  # less would print as 0.0
-        yield (
-            f'After "{name:.30}", the rows exceed the RSS by {excess_bytes / MIB:.1f} '
-            "MiB, so the garbage is unknown and shown as 0: the heap is measured "
-            "separately, and some of its pages may not be resident."
-        )
-
-
-def _unmeasured_notes(last: Stage) -> Iterator[str]:
-    """Yield a note if no etcd ran, and one if the platform cannot measure a row."""
-    if last.etcd:
-        values = {
-            "etcd's RSS": last.etcd.start_rss_bytes,
-            "etcd's peak RSS": last.etcd.peak_rss_bytes,
-            "the mapped backend": last.etcd.resident_bytes,
-        }
-    else:
-        yield 'To measure a real etcd, pass etcd="etcd" or a path.'
-        assert last.node
-        values = {"the mapped backend": last.node.resident_bytes}
-    if missing := [name for name, value in values.items() if value is None]:
-        yield f"This platform cannot measure {' or '.join(missing)}."
+    measured = _Measured()
+    try:
+        with _restoring_tracemalloc() as was_tracing:
+            if node:
+                _run_on_node(experiment, settings, measured.on_node)
+                if not was_tracing:
+                    tracemalloc.stop()
+            if binary:
+                _run_on_etcd(experiment, binary, flags, measured)
+    except BaseException as error:  # including Ctrl-C
+        if measured.stages():
+            ending = f"The {type(error).__name__} above ended the experiment early."
+            table = measured.result(release, texts, ending)
+            error.add_note(f"\nThe stages that had finished:\n\n{table}")
+        raise
+    ending = "" if binary else 'To measure a real etcd, pass etcd="etcd" or a path.'
+    return measured.result(release, texts, ending)
 
 
 @contextmanager
@@ -280,8 +257,8 @@ def _start_etcds(binary: str, flags: list[str], stack: ExitStack) -> MirroredCal
 
 
 def _run_on_node(
-    experiment: Experiment, settings: Mapping[str, Any]
-) -> _Run[NodeReading]:
+    experiment: Experiment, settings: Mapping[str, Any], run: _Run[NodeReading]
+) -> None:
     """Run the experiment on a new node, whose raft log starts at etcd's index."""
     with ToyNode(**settings) as node, limits.suggesting(_SUGGESTION):
         while node.raft_log.last_index() < _START_INDEX:
@@ -291,54 +268,59 @@ def _run_on_node(
             node.raft_log.compact(_START_INDEX - 1)
         if not tracemalloc.is_tracing():
             tracemalloc.start()
-        return _run(experiment, node, NodeMeter(node), "the toy node")
+        _run(experiment, node, NodeMeter(node), "the toy node", run)
+
+
+def _run_on_etcd(
+    experiment: Experiment, binary: str, flags: list[str], measured: _Measured
+) -> None:
+    """Run the experiment on a new etcd, and add its stages to `measured`."""
+    name, node_count = release_of_binary(binary).name, len(measured.on_node.stages)
+    _show_progress(f"starting etcd {name}")
+    # Programs that compare with the node rely on `heap_bytes` being a number.
+    # With node=False, an undisturbed RSS matters more.
+    first_flags = [*flags, "--enable-pprof"] if node_count else flags
+    with ExitStack() as stack:
+        calls = _start_etcds(binary, first_flags, stack)
+        meter = measured.etcd_meter = EtcdMeter(
+            calls, profile_of(name).go, may_collect_first=node_count > 0
+        )
+        _run(experiment, calls, meter, f"etcd {name}", measured.on_etcd)
+    if node_count not in (0, etcd_count := len(measured.on_etcd.stages)):
+        raise ValueError(
+            f"the experiment had {node_count} stages on the node, but {etcd_count} on "
+            "etcd; it must yield equally often on both"
+        )
 
 
 def _run[Reading](
-    experiment: Experiment, member: object, meter: _Meter[Reading], side: str
-) -> _Run[Reading]:
-    run: _Run[Reading] = _Run()
+    experiment: Experiment,
+    member: object,
+    meter: _Meter[Reading],
+    side: str,
+    run: _Run[Reading],
+) -> None:
+    """Run the experiment on one side, and add each stage to `run` as it ends."""
     _show_progress(f"{side}: running the experiment")
     try:
         with closing(_stages(experiment, member)) as names:
             meter.begin()
             for number, given in enumerate(names, 1):
                 name = f"stage {number}" if given is None else str(given)
-                run.readings.append(meter.end())
-                run.names.append(name)
+                run.stages.append((name, meter.end()))
                 _show_progress(f"{side}: measured {name}")
                 meter.begin()
-    except Exception as error:
-        note = f"in stage {len(run.names) + 1} of the experiment, on {side}"
+    except BaseException as error:
+        note = f"in stage {len(run.stages) + 1} of the experiment, on {side}"
         if isinstance(member, MirroredCalls) and "lease not found" in str(error):
             note += "; there, leases expire in real time, so they may need a longer TTL"
         elif "toy node is closed" in str(error):
             note += "; to measure what close() frees in etcd, pass node=False"
         error.add_note(note)
         raise
-    if not run.names:
+    if not run.stages:
         raise ValueError("the experiment did not reach any `yield`, so it has no stage")
     run.has_unmeasured_requests = meter.has_new_requests()
-    return run
-
-
-def _paired(
-    on_node: _Run[NodeReading] | None, on_etcd: _Run[EtcdReading] | None
-) -> tuple[Stage, ...]:
-    if on_node and on_etcd and len(on_node.names) != len(on_etcd.names):
-        raise ValueError(
-            f"the experiment had {len(on_node.names)} stages on the node, but "
-            f"{len(on_etcd.names)} on etcd; it must yield equally often on both"
-        )
-    run = on_node or on_etcd
-    return tuple(
-        Stage(
-            name,
-            on_node.readings[number] if on_node else None,
-            on_etcd.readings[number] if on_etcd else None,
-        )
-        for number, name in enumerate(run.names if run else ())
-    )
 
 
 def _stages(experiment: Experiment, member: object) -> Generator[object]:

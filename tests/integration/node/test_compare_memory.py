@@ -97,6 +97,7 @@ def test_counts_and_bytes_in_use_are_those_of_the_store(release):
         readings = [getattr(stage, side) for stage in result.stages]
         counts = [(r.key_count, r.lease_count, r.watcher_count) for r in readings]
         assert counts == [(10, 4, 3), (6, 3, 2), (5, 3, 0)]
+        assert [each.revision_count for each in readings] == [30, 7, 8]
         loaded, compacted, _ = readings
         assert compacted.in_use_bytes < 2.5 * MIB < 5.5 * MIB < loaded.in_use_bytes
         assert loaded.in_use_bytes <= loaded.file_bytes <= compacted.file_bytes
@@ -388,7 +389,7 @@ def test_failure_on_etcd_leaves_no_process_and_no_file(binary, scratch, error):
     assert list(scratch.iterdir()) == []
     assert not tracemalloc.is_tracing()
     if error is ZeroDivisionError:
-        assert re.match("in stage 2 .* on etcd 3", *caught.value.__notes__)
+        assert re.match("in stage 2 .* on etcd 3", caught.value.__notes__[0])
 
 
 def test_failure_on_the_node_leaves_no_file(scratch):

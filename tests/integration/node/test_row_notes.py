@@ -5,13 +5,17 @@ Run `make notes` after changing a note.
 
 import re
 import sys
+import time
 from pathlib import Path
 
 import pytest
 
-from miniet.client import ClientError
+import miniet
+from miniet.client import ClientError, watcher_of
 from miniet.common.units import KIB, MIB
+from miniet.probe.metrics import Metrics
 from miniet.releases import release_of
+from tests.integration.node.test_compare_memory import binary_of
 from tests.integration.node.test_two_etcds import mib, on_etcd, write_keys
 
 pytestmark = [
@@ -126,6 +130,26 @@ def test_leases_stay_without_keys_and_leave_emptied_tables(release):
     assert [stage.etcd.lease_count for stage in result.stages] == [40_000, 40_000, 0, 0]
 
 
+def test_election_renews_a_lease(release):
+    with miniet.Cluster(3, command=str(binary_of(release))) as cluster:
+        lease = cluster.leader.client().lease(600)
+        time.sleep(5)
+        assert cluster.leader.client().ttl(lease) <= 595
+        cluster.leader.stop()
+        assert cluster.leader.client().ttl(lease) >= 598
+
+
+def test_each_idle_watcher_costs_memory(release):
+    def experiment(etcd):
+        for _ in range(2):
+            stream = etcd.watch([watcher_of(b"/k/%d" % n) for n in range(20_000)])
+            assert not list(stream)
+            yield
+
+    some, twice = mib(on_etcd(experiment, release), "watchers")
+    assert 4 < some < twice - 2
+
+
 def test_quota_bounds_the_number_of_leases(release):
     def experiment(etcd):
         with pytest.raises(ClientError, match="space exceeded"):
@@ -215,6 +239,21 @@ def test_steady_writes_leave_garbage_by_gogc(release, monkeypatch, gogc, low, hi
     assert low < (written - empty) * MIB / result.stages[1].etcd.heap_bytes < high
 
 
+def test_backups_leave_about_as_much_garbage_as_is_live(release):
+    def experiment(etcd):
+        yield "empty"
+        write_keys(etcd, "/k/", 40_000, bytes(2500))
+        yield "loaded"
+        for _ in range(4):
+            assert sum(len(each.blob) for each in etcd.snapshot()) > 100 * MIB
+        yield "copied"
+
+    result = on_etcd(experiment, release)
+    empty, _, copied = mib(result, GARBAGE)
+    assert allocated_mib(result)[2] > 4 * mib(result, "backend")[2]
+    assert 0.8 < (copied - empty) * MIB / result.stages[2].etcd.heap_bytes < 1.5
+
+
 LARGE_REQUESTS = {
     "range": lambda etcd: etcd.range("/k/", prefix=True),
     "delete": lambda etcd: etcd.delete("/k/", prefix=True),
@@ -298,6 +337,20 @@ def test_mapped_backend_has_the_clean_pages_that_etcd_has_read(release):
     assert (mapped[3] > backend[3] + 1) == bool(spare_mib)
 
 
+def test_mlock_keeps_the_whole_file_resident(release):
+    def experiment(etcd):
+        write_keys(etcd, "/k/", 10_000, bytes(3000))
+        status = Path(f"/proc/{etcd.member.pid}/status").read_text()
+        assert int(re.search(r"VmLck:\s+(\d+)", status)[1]) * KIB > 30 * MIB
+
+    if release == "3.4":
+        pytest.skip("etcd 3.4 has no flag for mlock")
+    flag = "experimental_memory_mlock" if release == "3.5" else "memory_mlock"
+    result = on_etcd(experiment, release, **{flag: True})
+    assert mib(result, "mapped backend")[0] >= mib(result, "backend")[0] > 30
+    assert "the kernel cannot reclaim it" in result.summary
+
+
 def test_range_maps_the_pages_that_it_reads(release):
     def experiment(etcd):
         write_keys(etcd, "/k/", 10_000, bytes(3000))
@@ -354,9 +407,42 @@ def test_only_a_flag_turns_on_auto_compaction(release, flags):
     assert (stage.etcd.in_use_bytes < 2 * MIB) == bool(flags)
 
 
+def first_compaction(etcd):
+    """Wait for a compaction; return the seconds until then, and its revision."""
+    start_s, revision = time.monotonic(), 0
+    while revision <= 0:
+        etcd.advance(0.2)
+        metrics = Metrics(etcd.read_page("/metrics")).sample
+        revision = metrics.get("etcd_debugging_mvcc_compact_revision")
+    return time.monotonic() - start_s, revision
+
+
+def test_first_periodic_compaction_runs_after_the_retention_and_frees_nothing(release):
+    def experiment(etcd):
+        write(etcd, 100, 0)
+        assert first_compaction(etcd) == (pytest.approx(9, abs=2), 1)
+        yield "first"
+        etcd.advance(12)
+        yield "second"
+
+    result = on_etcd(experiment, release, auto_compaction_retention="10s")
+    assert [stage.etcd.revision_count for stage in result.stages] == [100, 1]
+    assert "first runs 10s after each startup, and then every 10s" in result.summary
+
+
+def test_compaction_by_revision_first_runs_after_five_minutes(release):
+    def experiment(etcd):
+        write_keys(etcd, "/k/", 3000, "")  # in 30 txns
+        assert first_compaction(etcd) == (pytest.approx(299, abs=3), 31 - 10)
+
+    flags = {"auto_compaction_mode": "revision", "auto_compaction_retention": 10}
+    assert "first runs 5m after" in on_etcd(experiment, release, **flags).summary
+
+
 @pytest.mark.parametrize(
     ("settings", "file_count"),
     [
+        ({"snapshot_count": 5, "max_wals": 0}, 9),
         ({"max_wals": 1}, 9),
         ({"snapshot_count": 5}, 6),
         ({"snapshot_count": 5, "max_wals": 1}, 2),

@@ -80,7 +80,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "tools": set(),
     "tools.comparison": CLUSTER
     | MODEL
-    | {"node", "probe", "server.errors", "server.settings"},
+    | {"backend", "mvcc.revision", "node", "probe", "server.errors", "server.settings"},
     "tools.explore": CLUSTER
     | MODEL
     | {"engine.compactor", "memory.inspection", "report"}

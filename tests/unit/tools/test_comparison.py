@@ -78,7 +78,9 @@ def etcd(**mib):
     sizes |= {"RSS": rss, "peak in this stage": rss + 10 * MIB}
     sizes |= {"backend": 50 * MIB, "WAL": 122 * MIB}
     files = (50 * MIB, sizes["mapped backend"])
-    return EtcdReading(0, rss, rss, 0, *files, sizes, False, 0, 48 * MIB, 0, 0, 0)
+    return EtcdReading(
+        0, rss, rss, 0, *files, sizes, False, 0, 48 * MIB, 0, 0, 0, 0, ()
+    )
 
 
 def node(temporary=2, **mib):
@@ -87,7 +89,7 @@ def node(temporary=2, **mib):
     files = {"backend": 50 * MIB, "mapped backend": sizes["mapped backend"]}
     measured = NodeSizes(heap | files, EtcdSizes(heap, "3.6.14"))
     return NodeReading(
-        0, 0, 0, *files.values(), measured, temporary * MIB, 48 * MIB, 0, 0, 0
+        0, 0, 0, *files.values(), measured, temporary * MIB, 48 * MIB, 0, 0, 0, 0
     )
 
 
@@ -95,11 +97,10 @@ def table(*stages):
     return str(MemoryComparison("3.6.14", stages))
 
 
-def explained(*stages):
+def explained(*stages, flags=""):
     """Return the names of the rows that get a note, in order."""
-    release = release_of("3.6")
     empty = etcd().sizes if stages[0].etcd else {}
-    notes = row_notes(stages, empty, release, release.truncation())
+    notes = row_notes(stages, empty, texts("3.6", flags))
     return [note.partition(":")[0] for note in notes]
 
 
@@ -107,9 +108,10 @@ def on_etcd(*readings):
     return [Stage("stage", None, each) for each in readings]
 
 
-def texts(version, **settings):
+def texts(version, flags="", variables=(), **settings):
     release = release_of(version)
-    return note_texts(release, release.truncation(**settings))
+    rule = release.truncation(**settings)
+    return note_texts(release, rule, flags.split(), dict(variables))
 
 
 def with_counts(reading, keys=0, leases=0, watchers=0, **fields):
@@ -179,14 +181,51 @@ def test_small_stacks_and_counts_that_are_always_zero_get_no_row():
     assert "Counts" not in text
 
 
-def test_counts_are_the_nodes_only_if_no_etcd_ran():
-    on_node = with_counts(node(), leases=7, in_use_bytes=3 * MIB)
-    alone = table(Stage("one", on_node))
+def test_without_etcd_the_counts_are_the_nodes():
+    on_node = with_counts(node(), leases=7, in_use_bytes=3 * MIB, revision_count=9)
     assert re.search(
-        r"disk +50.0\n    of which in use +3.0\nCounts\n  leases +7$", alone
+        r"disk +50.0\n    of which in use +3.0\nCounts\n  revisions +9\n  leases +7$",
+        table(Stage("one", on_node)),
     )
-    both = table(Stage("one", on_node, with_counts(etcd(), leases=8)))
-    assert re.findall(r"leases +(\d+)", both) == ["8"]
+
+
+def count_rows(*stages):
+    section = table(*stages).partition("Counts\n")[2].partition("\nThe toy")[0]
+    return [" ".join(line.split()) for line in section.splitlines()]
+
+
+def test_only_a_count_on_which_the_sides_differ_gets_a_row_for_each():
+    on_node = with_counts(node(), keys=5, leases=7)
+    same = Stage("one", on_node, with_counts(etcd(), keys=5, leases=7))
+    other = Stage("two", on_node, with_counts(etcd(), keys=5, watchers=1))
+    assert count_rows(same) == ["live keys 5", "leases 7"]
+    assert count_rows(same, other) == [
+        "live keys 5 5",
+        "leases (etcd) 7 0",
+        "leases (toy node) 7 7",
+        "watchers (etcd) 0 1",
+        "watchers (toy node) 0 0",
+    ]
+
+
+def test_unknown_counts_of_etcd_neither_hide_the_nodes_nor_add_empty_rows():
+    unknown = with_counts(etcd(), None, None, None, revision_count=None)
+    rows = count_rows(Stage("one", with_counts(node(), keys=5), unknown))
+    assert rows == ["live keys (etcd) ?", "live keys (toy node) 5"]
+
+
+def test_alarm_gets_a_row():
+    full = replace(etcd(), alarms=("NOSPACE",))
+    assert re.search(r"\nAlarm +none +NOSPACE$", table(*on_etcd(etcd(), full)))
+
+
+def test_stage_that_one_side_did_not_reach_has_blank_cells_there():
+    both = Stage("one", with_counts(node(log=1), 5), with_counts(etcd(log=2), 5))
+    alone = Stage("two", with_counts(node(log=3), 6))
+    rows = re.findall("raft log(.*)", table(both, alone))
+    assert [row.split() for row in rows] == [["2.0"], ["1.0", "3.0"]]
+    assert rows[0].index("2.0") == rows[1].index("1.0")
+    assert count_rows(both, alone) == ["live keys (etcd) 5", "live keys (toy node) 5 6"]
 
 
 @pytest.mark.parametrize(
@@ -284,10 +323,80 @@ def test_note_has_only_facts_of_its_release(row, words, version_with, version_wi
     assert words not in texts(version_without)[row]
 
 
+PERIODIC = "--auto-compaction-retention="
+BY_REVISION = "--auto-compaction-mode=revision --auto-compaction-retention="
+
+
+@pytest.mark.parametrize(
+    ("flags", "first", "interval", "history"),
+    [
+        (f"{PERIODIC}5", "5h", "1h", "5h"),
+        (f"{PERIODIC}1h30m", "90m", "1h", "90m"),
+        (f"{PERIODIC}150s", "150s", "150s", "150s"),
+        (f"--auto-compaction-mode= {PERIODIC}500ms", "0.5s", "0.5s", "0.5s"),
+        (f"{BY_REVISION}1000", "5m", "5m", "1,000 revisions"),
+        (f"{BY_REVISION}1s", "5m", "5m", "1,000,000,000 revisions"),
+    ],
+)
+def test_auto_compaction_gets_a_note_on_its_schedule(flags, first, interval, history):
+    notes = texts("3.5", flags)
+    assert notes["auto-compaction"].startswith(
+        f"It first runs {first} after each startup, and then every {interval}. "
+        f"Each run keeps the history of the last {history}"
+    )
+    assert "off by default" not in notes["backend"]
+    assert explained(*on_etcd(etcd()), flags=flags) == ["auto-compaction", "WAL"]
+
+
+@pytest.mark.parametrize(
+    "flags", ["", f"{PERIODIC}0", f"{BY_REVISION}0", "--auto-compaction-mode=revision"]
+)
+def test_without_a_retention_auto_compaction_is_off(flags):
+    assert "off by default" in texts("3.6", flags)["backend"]
+    assert explained(*on_etcd(etcd()), flags=flags) == ["WAL"]
+
+
+@pytest.mark.parametrize(
+    ("flag", "row", "default", "words"),
+    [
+        ("--max-wals=2", "WAL", "--max-wals=5", "beyond --max-wals=2"),
+        ("--max-wals=0", "WAL", "are deleted", "no file is ever deleted"),
+        ("--memory-mlock=True", "mapped backend", "can reclaim", "cannot reclaim"),
+        ("--quota-backend-bytes=-1", "mapped backend", "-bytes bounds", "No quota"),
+    ],
+)
+def test_note_follows_the_flags(flag, row, default, words):
+    plain, flagged = texts("3.6")[row], texts("3.6", flag)[row]
+    assert (default in plain, words in plain) == (True, False)
+    assert (default in flagged, words in flagged) == (False, True)
+
+
+@pytest.mark.parametrize("variables", [{}, {"GOGC": "10"}, {"GOMEMLIMIT": "90MiB"}])
+def test_garbage_matches_the_live_heap_only_with_gos_defaults(variables):
+    note = texts("3.6", variables=variables)["garbage and runtime"]
+    assert ("as much as is live" in note) == (not variables)
+
+
+def test_any_lease_on_either_side_gets_the_note_on_renewal():
+    assert explained(*on_etcd(with_counts(etcd(), leases=1), etcd())) == [
+        "leases",
+        "WAL",
+    ]
+    assert "leases" in explained(Stage("one", with_counts(node(), leases=1), etcd()))
+
+
 @pytest.mark.parametrize("version", ["3.4.9", "3.4", "3.5.7", "3.5", "3.6", "3.7"])
-@pytest.mark.parametrize("snapshot_count", [None, 10, 1_000_000])
-def test_each_note_prints_in_three_lines_of_80_columns(version, snapshot_count):
-    for row, text in texts(version, snapshot_count=snapshot_count).items():
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {},
+        {"snapshot_count": 10, "flags": f"{PERIODIC}100000s --memory-mlock=true"},
+        {"snapshot_count": 1_000_000, "flags": f"{BY_REVISION}1h --max-wals=100"},
+        {"variables": {"GOGC": "off"}},
+    ],
+)
+def test_each_note_prints_in_three_lines_of_80_columns(version, settings):
+    for row, text in texts(version, **settings).items():
         result = MemoryComparison(version, tuple(on_etcd(etcd())), f"{row}: {text}")
         lines = str(result).rpartition("\n\n")[2].splitlines()
         assert " ".join(lines).split() == result.summary.split()
