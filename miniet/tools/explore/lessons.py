@@ -212,7 +212,7 @@ _RAFT_LOG = Lesson(
             (),
             "Which setting shrinks which layer?",
             "Catch-up entries bound the raft log, `GOGC` the garbage, and "
-            "auto-compaction the backend.\n\nNow set a limit of 2 GiB, and raise "
+            "compaction the backend.\n\nNow set a limit of 2 GiB, and raise "
             "`GOGC`. **Go does not see that limit** unless you also set `GOMEMLIMIT`, "
             "so garbage alone can cause an OOM kill.",
             "controls",

@@ -1,7 +1,9 @@
 """Simulates and graphs etcd's RSS under a workload that is too large to run.
 
 One client overwrites one key, and then compacts and defragments, as in `make demo`.
-Each put takes 5 ms, plus 8 ms per MiB.
+Each put takes 5 ms, plus 8 ms per MiB. The client can also compact between its puts, as
+the Kubernetes API server does. That is part of the workload, and not an etcd flag: the
+workload lasts only seconds, and so short a retention would harm a real cluster.
 
 If the user sets the workload with the page's sliders, the graph ends with a restart,
 because a memory limit must also leave room for a restart. Lowering the catch-up slider
@@ -73,7 +75,8 @@ CONTROLS: Final = {
     "puts": Control("Puts", _counts(100, 200, 500, 1_000, 2_000, 5_000, 10_000)),
     "catch_up": Control("Catch-up entries", _counts(100, 200, 500, 1000, 2000, 5000)),
     "retention_s": Control(
-        "Auto-compaction", {"off": 0} | {f"{s} s": s for s in (30, 10, 5, 2, 1)}
+        "Client's compaction interval",
+        {"off": 0} | {f"{s} s": s for s in (30, 10, 5, 2, 1)},
     ),
     "gogc": Control("GOGC", _counts(25, 50, 75, 100, 150, 200, 400)),
     "limit_bytes": Control("Memory limit", _sizes(64 * MIB, 9) | {"none": 0}),
@@ -88,7 +91,7 @@ class Settings:
     puts: int = 1_000
     catch_up: int = CATCHUP_ENTRIES
     retention_s: int = 0
-    """The retention of the periodic auto-compaction; 0 for none."""
+    """How often the client compacts, and how much history it keeps; 0 for never."""
     gogc: int = 100
     limit_bytes: int = 0
     """The container's memory limit; 0 for none."""
@@ -185,7 +188,7 @@ def project(
 
 
 def _put(simulation: Simulation, settings: Settings) -> Iterator[Sample]:
-    """Send the puts, with etcd's periodic compaction between them."""
+    """Send the puts, with the client's periodic compactions between them."""
     size, clock = settings.value_bytes, ManualClock()
     compactor = PeriodicCompactor(clock, settings.retention_s)
     compacted = 0
@@ -314,15 +317,10 @@ def _survived(limit: int, needed: int, at_worst: int) -> str:
 
 
 def _command(settings: Settings, flags: Mapping[str, int], quota: int) -> str:
-    """Return the etcd command line, with a comment on what to adapt before use."""
+    """Return the etcd command line, with the container's limit as a comment."""
     words = [f"GOGC={settings.gogc}", "etcd"]
     words += (f"--{name}={count}" for name, count in flags.items())
-    notes = []
-    if settings.retention_s:
-        words.append(f"--auto-compaction-retention={settings.retention_s}s")
-        notes.append("Seconds of history suit only this short load; 1h is usual.")
     if quota > QUOTA_BYTES:
         words.append(f"--quota-backend-bytes={quota}")
-    if settings.limit_bytes:
-        notes.append(f"Container limit: {_size(settings.limit_bytes)}.")
-    return " ".join(words) + (f"\n# {' '.join(notes)}" if notes else "")
+    limit = settings.limit_bytes
+    return " ".join(words) + (f"\n# Container limit: {_size(limit)}." if limit else "")

@@ -1,8 +1,7 @@
 """The large graph, for any position of its sliders, is that of etcd 3.6.
 
 Each etcd gets the command that the page prints, and the load at the page's pace. A busy
-machine is slower, and etcd would compact after fewer puts. So the client compacts in
-its place, by the page's clock; `test_claims` checks the flag itself.
+machine is slower, so the client times its compactions by the page's clock.
 
 After a change to the simulation, move `FIRST_SEED`: only a first score is a blind one.
 """
@@ -54,10 +53,8 @@ def settings_of(seed):
 
 
 @contextmanager
-def started(binary, settings, *, is_verbatim=False):
+def started(binary, settings):
     variable, _, *flags = shlex.split(project(settings)["command"], comments=True)
-    if not is_verbatim:
-        flags = [each for each in flags if not each.startswith("--auto-compaction")]
     environment = dict([variable.split("=")])
     etcds = EtcdSandbox(binary, flags=flags, environment=environment, is_default=True)
     try:
@@ -116,13 +113,13 @@ def test_predicted_peak_and_final_rss_match_etcd(binary):
 
 
 @contextmanager
-def limited(binary, settings, directory, **options):
+def limited(binary, settings, directory):
     if not can_create_cgroups():
         pytest.skip("needs root for a cgroup")
     with new_cgroup() as group:
         group.set_limit(settings.limit_bytes)
         wrapped = group.wrap(binary, directory / "etcd")
-        with started(wrapped, settings, **options) as member:
+        with started(wrapped, settings) as member:
             yield group, member
 
 
@@ -182,8 +179,8 @@ def test_etcd_is_not_oom_killed_with_settings_that_the_explorer_predicts_are_saf
     settings = safe_settings_of(seed)
     outcome = project(settings, has_restart=True)["outcome"]
     sys.stdout.write(f"\n{settings}: {outcome}")
-    with limited(binary, settings, tmp_path, is_verbatim=True) as (group, member):
-        assert max(load(member, replace(settings, retention_s=0))) == settings.puts
+    with limited(binary, settings, tmp_path) as (group, member):
+        assert max(load(member, settings)) == settings.puts
         revision = member.client().status().header.revision
         member.restart()
         assert member.client().put("foo", bytes(settings.value_bytes)) == revision + 1

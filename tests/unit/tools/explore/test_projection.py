@@ -123,7 +123,8 @@ def test_suggested_etcd_command_has_the_chosen_flags_and_a_sufficient_quota():
         "--snapshot-catchup-entries=100",
         f"--quota-backend-bytes={3 * 1024 * MIB}",
     ]
-    assert words(puts=2_000, retention_s=2)[2:] == ["--auto-compaction-retention=2s"]
+    for seconds in CONTROLS["retention_s"].values.values():
+        assert words(retention_s=seconds) == ["GOGC=100", "etcd"]
 
 
 @pytest.mark.extended
