@@ -1,6 +1,7 @@
 """The actions of the page. Each validates its fields, runs, and returns a summary."""
 
 from collections.abc import Callable
+from contextlib import suppress
 from itertools import count
 
 from miniet.client import ClientError
@@ -24,6 +25,7 @@ _FULL = (
     "or compact, defragment and disarm the alarm with etcdctl"
 )
 _REVIVE = "start, resume or reconnect the members, or press Reset"
+_NO_RESPONSE = ("UNAVAILABLE", "DEADLINE_EXCEEDED")
 _REASONS = {
     "database space exceeded": _FULL,
     "required revision has been compacted": (
@@ -52,42 +54,64 @@ def run(sandbox: Sandbox, fields: Fields) -> str:
     try:
         return _ACTIONS[name](sandbox, fields)
     except ClientError as error:
-        raise ActionError(_explain(error)) from error
+        raise _failure(error) from error
     except NotRunningError as error:
         if len(sandbox.processes) == 1:
             raise ActionError("the member is down; press Start") from error
         raise ActionError(f"{error}; {_REVIVE}") from error
 
 
-def _explain(error: ClientError) -> str:
-    """Describe a failed request without gRPC terms or the member's address."""
-    if error.code in ("UNAVAILABLE", "DEADLINE_EXCEEDED"):
-        return f"the server did not respond; {_REVIVE}"
-    reason = str(error).rpartition(": ")[2]
-    return _REASONS.get(reason, f"the server has rejected the request ({reason})")
+def _failure(error: ClientError, done: str = "") -> ActionError:
+    """Describe a failed request without gRPC terms or the member's address.
+
+    Args:
+        done: what the action has achieved nevertheless, such as `stored 3 of 5 puts`.
+    """
+    reason, summary = str(error).rpartition(": ")[2], done
+    reason = _REASONS.get(reason, f"the server has rejected the request ({reason})")
+    if error.code in _NO_RESPONSE:
+        reason = f"the server did not respond; {_REVIVE}"
+        summary = done or "request without a response"
+    return ActionError(f"{done}; {reason}" if done else reason, summary)
 
 
 def _put(sandbox: Sandbox, fields: Fields) -> str:
     key, value_bytes = fields.key(), fields.value_bytes()
-    puts = fields.integer("count", PUTS_MAX, default=1)
-    if puts * value_bytes > PUT_BYTES_MAX:
-        raise ActionError(
-            f"{puts} puts would write {size(puts * value_bytes)}; the limit is "
-            f"{size(PUT_BYTES_MAX)} per action"
-        )
-    value = bytes(value_bytes)
+    most = min(PUTS_MAX, PUT_BYTES_MAX // max(1, value_bytes))
+    try:
+        puts = fields.integer("count", most, default=1)
+    except ActionError as error:
+        limit = f"{size(PUT_BYTES_MAX)} per action, in up to {PUTS_MAX} puts"
+        raise ActionError(f"{error} (the limit is {limit})") from None
     numbers = range(1, puts + 1) if fields.is_prefix else ()
     keys = [b"%s%d" % (key, number) for number in numbers] or [key] * puts
-    # One at a time, so that the log is truncated at the same entries in every run.
-    client = sandbox.client
-    for done, each in enumerate(keys):
-        try:
-            client.put(each, value)
-        except ClientError as error:
-            rest = f"puts {done + 1} to {puts}, because " if done else ""
-            raise ActionError(rest + _explain(error)) from error
+    _put_each(sandbox, keys, bytes(value_bytes), _label(key, fields))
     times = f"{puts} \N{MULTIPLICATION SIGN} " if puts > 1 else ""
     return f"put {_label(key, fields)}, {times}{size(value_bytes)}"
+
+
+def _put_each(
+    sandbox: Sandbox, keys: list[bytes], value: bytes, label: str, lease: int = 0
+) -> None:
+    """Put the keys; if a put fails, report how many were stored."""
+    client = sandbox.client
+    revision = client.status().header.revision
+    # One at a time, so that the log is truncated at the same entries in every run.
+    for done, key in enumerate(keys):
+        try:
+            revision = client.put(key, value, lease=lease)
+        except ClientError as error:
+            stored = f"at least {done}"
+            # Like etcd, the server can store the put that exceeds the quota, and still
+            # respond with an error.
+            if error.code not in _NO_RESPONSE:
+                with suppress(ClientError):
+                    found = client.range(key, keys_only=True).kvs
+                    stored = f"{done + any(e.mod_revision > revision for e in found)}"
+            if len(keys) == 1 and stored != "1" and not lease:
+                raise
+            text = f"stored {stored} of {counted(len(keys), 'put')} of {label}"
+            raise _failure(error, "granted a lease, " * bool(lease) + text) from error
 
 
 def _step(sandbox: Sandbox, fields: Fields) -> str:
@@ -129,8 +153,13 @@ def _defragment(sandbox: Sandbox, fields: Fields) -> str:
         return f"defragment {one.name}"
     # The leader is among the running members anyway. Reading `sandbox.leader` makes the
     # action fail if there is no quorum.
-    for member in {sandbox.leader, *sandbox.running()}:
-        member.client().defragment()
+    members = {sandbox.leader, *sandbox.running()}
+    for done, member in enumerate(members):
+        try:
+            member.client().defragment()
+        except ClientError as error:
+            text = f"defragmented at least {done} of {len(members)} members"
+            raise _failure(error, text if done else "") from error
     return "defragment"
 
 
@@ -139,7 +168,7 @@ def _lease(sandbox: Sandbox, fields: Fields) -> str:
     used = set(sandbox.client.leases())
     lease = next(each for each in count(_FIRST_LEASE) if each not in used)
     sandbox.client.grant(ttl_s, lease=lease)
-    sandbox.client.put(key, bytes(value_bytes), lease=lease)
+    _put_each(sandbox, [key], bytes(value_bytes), key_text(key), lease)
     return f"put {key_text(key)} with a {ttl_s} s lease"
 
 

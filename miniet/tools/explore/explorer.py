@@ -179,8 +179,8 @@ class Explorer:
                     sandbox.settle()
                     Scene.of(sandbox)
                 self._run(Fields(each))
-        except MinietError:
-            self._record(_REJECTED, None)
+        except MinietError as error:
+            self._record(_effect_of(error) or _REJECTED, None)
             raise
         if is_reached := step.is_reached:
             sandbox.settle()
@@ -197,10 +197,12 @@ class Explorer:
         self._measure_for_back()
         try:
             summary = self._run(fields)
-        except MinietError:
+        except MinietError as error:
+            if effect := _effect_of(error):
+                self._record(effect, None)
             # The server rejects some requests only when it applies their entries, so
             # even a rejected request may have changed the raft log.
-            if self.sandbox.paused_at == paused_at:
+            elif self.sandbox.paused_at == paused_at:
                 self._refresh(_REJECTED)
             # The server rejected a paused put when it resumed. Its entry was logged
             # earlier, so `_refresh` would add no history row.
@@ -285,6 +287,11 @@ class Explorer:
             "steps_done": len(self._steps) - 1,
             "history": describe_history(self._history, self._member),
         }
+
+
+def _effect_of(error: MinietError) -> str:
+    """Return what a failed action has done nevertheless; empty if nothing."""
+    return error.summary if isinstance(error, ActionError) else ""
 
 
 def _place(fields: Fields) -> tuple[str, int]:

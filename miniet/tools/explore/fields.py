@@ -19,7 +19,15 @@ _ESCAPE = re.compile(rb"\\(?:(\\)|x([0-9a-fA-F]{2}))?")
 
 
 class ActionError(MinietError):
-    """The action is invalid or not possible now."""
+    """The action is invalid, is not possible now, or has failed.
+
+    Args:
+        summary: the line for the history, if the action may have had an effect.
+    """
+
+    def __init__(self, message: str, summary: str = "") -> None:
+        super().__init__(message)
+        self.summary = summary
 
 
 class Fields:

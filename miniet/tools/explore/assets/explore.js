@@ -35,7 +35,7 @@ async function call(route, action) {
 }
 
 function showProblem(message) {
-  const text = message === "" || message === DISCONNECTED ? message : `Not done: ${message}.`;
+  const text = message === "" || message === DISCONNECTED ? message : `Error: ${message}.`;
   if (byId("problem").textContent !== text) byId("problem").textContent = text;
 }
 

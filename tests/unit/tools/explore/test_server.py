@@ -3,13 +3,15 @@
 import json
 import tempfile
 import time
-from contextlib import closing, nullcontext
+from contextlib import closing
 from http.client import HTTPConnection
+from unittest.mock import Mock
 
 import pytest
 from click.testing import CliRunner
 
 from miniet.cli.group import main
+from miniet.client import ClientError
 from miniet.common.keys import key_text
 from miniet.common.system import reserve_port
 from miniet.pb import rpc_pb2
@@ -91,6 +93,7 @@ def test_actions_are_accepted_only_from_the_explorer_page(server, request_, stat
         (PUT | {"size": "1e99"}, "use 0 B to 1 MiB"),
         (PUT | {"count": "0"}, "count '0' is out of range; use 1 to 200"),
         (PUT | {"size": "1MiB", "count": "17"}, "the limit is 16.0 MiB per action"),
+        (PUT | {"size": "1MiB", "count": "500"}, "is out of range; use 1 to 16 ("),
         (PUT | {"action": "lease", "seconds": "inf"}, "use 1 s to 24 h"),
         ({"action": "advance", "seconds": "nan"}, "use 1 s to 24 h"),
         ({"action": "advance", "seconds": "1.5"}, "whole number"),
@@ -176,18 +179,60 @@ def test_put_to_a_full_database_returns_an_error_that_names_the_quota(server, ex
         assert "quota of 64.0 MiB; press" in send(server, PUT)[1]
 
 
-def test_partly_failed_put_batch_reports_the_failed_puts(server, explorer, monkeypatch):
-    client = explorer.sandbox.client
-    put = type(client).put
+@pytest.mark.parametrize(
+    ("code", "is_applied", "stored", "reason"),
+    [
+        ("", False, "2", "the backend has exceeded"),
+        ("", True, "3", "the backend has exceeded"),
+        ("INTERNAL", False, "2", "the server has rejected"),
+        ("DEADLINE_EXCEEDED", True, "at least 2", "the server did not respond"),
+    ],
+)
+def test_partly_failed_put_batch_reports_the_stored_puts(
+    server, explorer, monkeypatch, *, code, is_applied, stored, reason
+):
+    put, member = type(explorer.sandbox.client).put, explorer.sandbox.server
 
-    def put_two(self, key, value):
-        with explorer.sandbox.server.no_space() if key == b"foo3" else nullcontext():
-            return put(self, key, value)
+    def fail_third(self, key, value, **options):
+        if key != b"foo3":
+            return put(self, key, value, **options)
+        if is_applied:
+            put(self, key, value, **options)
+        with member.failing("Put", code) if code else member.no_space():
+            return put(self, key, value, **options)
 
-    monkeypatch.setattr(type(client), "put", put_two)
+    monkeypatch.setattr(type(explorer.sandbox.client), "put", fail_third)
     _, response = send(server, PUT | {"prefix": "on", "count": "5"})
-    assert "puts 3 to 5, because the backend has exceeded" in response
-    assert explorer.state()["inspection"]["index"]["key_count"] == 2
+    summary, state = f"stored {stored} of 5 puts of foo*", explorer.state()
+    assert f"{summary}; {reason}" in response
+    assert [row["text"] for row in state["history"]] == ["new server", summary]
+    assert state["inspection"]["index"]["key_count"] == 2 + is_applied
+
+
+def test_lease_whose_put_is_rejected_is_reported_as_granted(server, explorer):
+    with explorer.sandbox.server.failing("Put", "INTERNAL"):
+        _, response = send(server, PUT | {"action": "lease", "seconds": "30"})
+    summary = "granted a lease, stored 0 of 1 put of foo"
+    assert summary in response
+    assert explorer.state()["history"][-1]["text"] == summary
+
+
+def test_request_without_a_response_is_not_reported_as_rejected(server, explorer):
+    with explorer.sandbox.server.failing("Put", "DEADLINE_EXCEEDED"):
+        send(server, PUT)
+    assert explorer.state()["history"][-1]["text"] == "request without a response"
+
+
+@pytest.mark.extended
+def test_partly_failed_defragmentation_reports_the_finished_members(
+    server, explorer, monkeypatch
+):
+    explorer.act({"action": "lesson", "lesson": "followers"})
+    outcomes = Mock(side_effect=[None, ClientError("timeout", "DEADLINE_EXCEEDED")])
+    monkeypatch.setattr(type(explorer.sandbox.client), "defragment", outcomes)
+    summary = "defragmented at least 1 of 3 members"
+    assert summary in send(server, {"action": "defragment"})[1]
+    assert explorer.state()["history"][-1]["text"] == summary
 
 
 def test_single_stepped_put_to_a_full_database_is_shown_as_rejected(server, explorer):
