@@ -59,6 +59,7 @@ def measure(url: str, rounds: int) -> dict[str, list[float]]:
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
         page = browser.new_page()
+        page.on("dialog", lambda it: it.accept())  # a lesson erases the form's writes
         page.goto(url)
         page.locator(".box").first.wait_for()
         for _ in range(rounds):

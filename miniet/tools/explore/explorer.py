@@ -2,7 +2,8 @@
 
 Most read-only actions keep the user's place in a lesson. After any other action, the
 Resume button replays the lesson up to the same step. Going to another lesson, or to a
-step that has not run yet, starts a new server.
+step that has not run yet, starts a new server. If that would erase the user's own
+changes, the user must confirm it first.
 """
 
 import gc
@@ -35,6 +36,10 @@ _OUTSIDE = "write by another client"
 _REJECTED = "rejected request"
 
 
+class UnconfirmedError(ActionError):
+    """The action would erase the user's changes. Ask, and repeat it with `erase`."""
+
+
 class Explorer:
     """A started sandbox with its history. All methods are thread-safe."""
 
@@ -50,6 +55,8 @@ class Explorer:
         self._member = ""
         # Each member's traced memory before the first action.
         self._empty: dict[str, Lines] = {}
+        # Whether the user or another client has changed the sandbox since its reset.
+        self._has_own_changes = False
         self._begin_history()
 
     def state(self) -> dict[str, Any]:
@@ -71,13 +78,15 @@ class Explorer:
             select   show the structures of a `member`
 
         Raises:
+            UnconfirmedError: `lesson`, `open` or `next` would erase the user's changes,
+                and the field `erase` is not `yes`. Nothing has changed.
             MinietError: the action is invalid, or the server has rejected it.
         """
         fields = Fields(request)
         own = {
             "lesson": self._choose_lesson,
             "open": self._open,
-            "reset": lambda _: self._begin_lesson(0),
+            "reset": lambda _: self._begin_lesson(self._lesson_name, 0, may_erase=True),
             "next": self._next,
             "back": self._back,
             "show": self._show,
@@ -118,26 +127,30 @@ class Explorer:
     # ---- lessons
 
     def _choose_lesson(self, fields: Fields) -> None:
-        name, position = _place(fields)
-        earlier, self._lesson_name = self._lesson_name, name
+        earlier = self._lesson_name
         try:
-            self._begin_lesson(position)
+            self._begin_lesson(*_place(fields), may_erase=fields.may_erase)
         except MinietError:
             # If no member started, as with a cluster on Windows, return to the previous
             # lesson.
-            if not self.sandbox.running():
-                self._lesson_name = earlier
-                self._begin_lesson(0)
+            if self._lesson_name != earlier and not self.sandbox.running():
+                self._begin_lesson(earlier, 0, may_erase=True)
             raise
 
     def _open(self, fields: Fields) -> None:
         name, position = _place(fields)
         if name == self._lesson_name and position < len(self._steps):
-            self._view(self._steps[position])
+            self._view_step(position)
         else:
             self._choose_lesson(fields)
 
-    def _begin_lesson(self, position: int) -> None:
+    def _begin_lesson(self, name: str, position: int, *, may_erase: bool) -> None:
+        """Run a lesson up to a step on a new server. Nothing else erases data."""
+        if self._has_own_changes and not may_erase:
+            raise UnconfirmedError(
+                "The lesson needs a new server. Erase your own keys and history?"
+            )
+        self._lesson_name, self._has_own_changes = name, False
         self.sandbox.reset(self._lesson.process_count)
         self._begin_history()
         for _ in range(position):
@@ -151,21 +164,27 @@ class Explorer:
         self._steps, self._earlier = [self._history[-1]], None
         self._member, self._empty = next(iter(scene.members)), {}
 
-    def _next(self, _: Fields) -> None:
+    def _next(self, fields: Fields) -> None:
         position = self._shown.position
         if position is None or position == len(self._lesson.steps):
             raise ActionError("the lesson has ended; select a lesson to begin one")
         if position + 1 < len(self._steps):
-            self._view(self._steps[position + 1])
+            self._view_step(position + 1)
         elif self._history[-1].position is None:
-            self._begin_lesson(position + 1)
+            name = self._lesson_name
+            self._begin_lesson(name, position + 1, may_erase=fields.may_erase)
         else:
             self._run_step()
 
     def _back(self, _: Fields) -> None:
         if not (position := self._shown.position):
             raise ActionError("there is no previous step")
-        self._view(self._steps[position - 1])
+        self._view_step(position - 1)
+
+    def _view_step(self, position: int) -> None:
+        """Show a step that has run, including the user's reads if it is the newest."""
+        newest = self._history[-1]
+        self._view(newest if newest.position == position else self._steps[position])
 
     def _run_step(self) -> None:
         position, sandbox = len(self._steps), self.sandbox
@@ -199,6 +218,7 @@ class Explorer:
             summary = self._run(fields)
         except MinietError as error:
             if effect := _effect_of(error):
+                self._has_own_changes = True
                 self._record(effect, None)
             # The server rejects some requests only when it applies their entries, so
             # even a rejected request may have changed the raft log.
@@ -209,6 +229,7 @@ class Explorer:
             else:
                 self._record(_REJECTED, None)
             raise
+        self._has_own_changes |= fields.text("action") != "range"
         is_harmless = self._lesson.allows(fields.text("action"))
         self._record(summary, self._history[-1].position if is_harmless else None)
 
@@ -246,6 +267,7 @@ class Explorer:
         if not scene.has_requests_since(newest.scene):
             newest.scene = scene
             return
+        self._has_own_changes |= cause == _OUTSIDE
         self._add(cause, None, scene)
         if newest.text == cause and newest is not self._earlier:
             del self._history[-2]
@@ -280,6 +302,7 @@ class Explorer:
         return self._shown.describe(self._member) | {
             "change_count": self._change_count,
             "is_earlier": self._earlier is not None,
+            "has_own_changes": self._has_own_changes,
             "is_put_paused": self.sandbox.paused_at is not None,
             "has_processes": bool(self.sandbox.processes),
             "endpoints": self.sandbox.endpoints,

@@ -12,7 +12,7 @@ VALUE_BYTES_MAX = MIB
 _SECONDS_MAX = 86_400
 _NAMES = (
     "action", "key", "prefix", "size", "count", "limit", "revision", "seconds",
-    "watcher", "lesson", "step", "row", "member",
+    "watcher", "lesson", "step", "row", "member", "erase",
     "value_bytes", "puts", "catch_up", "retention_s", "gogc", "limit_bytes",
 )  # fmt: skip
 _ESCAPE = re.compile(rb"\\(?:(\\)|x([0-9a-fA-F]{2}))?")
@@ -56,6 +56,11 @@ class Fields:
         if self.text("prefix") not in ("", "on"):
             raise ActionError('prefix must be "on" or empty')
         return bool(self.text("prefix"))
+
+    @property
+    def may_erase(self) -> bool:
+        """Whether the user has agreed to lose their changes to the server."""
+        return self.text("erase") == "yes"
 
     def key(self, *, may_be_empty: bool = False) -> bytes:
         r"""Return the key; `\xff` stands for a byte and `\\` for a backslash."""

@@ -496,7 +496,7 @@ _WATCHERS = Lesson(
             "All 217 events have arrived, and the watcher holds nothing. Its backlog "
             "is now garbage, so **RSS stays high**.\n\nCompaction "
             "bounds the backlog: had those revisions been compacted, the server would "
-            "have cancelled the watcher instead of reading them.",
+            "have canceled the watcher instead of reading them.",
             "rss",
             is_reached=_has_read(217),
         ),

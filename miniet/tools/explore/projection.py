@@ -3,7 +3,7 @@
 One client overwrites one key, and then compacts and defragments, as in `make demo`.
 Each put takes 5 ms, plus 8 ms per MiB. The client can also compact between its puts, as
 the Kubernetes API server does. That is part of the workload, and not an etcd flag: the
-workload lasts only seconds, and so short a retention would harm a real cluster.
+workload is so short that any retention with an effect on it would harm a real cluster.
 
 If the user sets the workload with the page's sliders, the graph ends with a restart,
 because a memory limit must also leave room for a restart. Lowering the catch-up slider
@@ -75,7 +75,7 @@ CONTROLS: Final = {
     "puts": Control("Puts", _counts(100, 200, 500, 1_000, 2_000, 5_000, 10_000)),
     "catch_up": Control("Catch-up entries", _counts(100, 200, 500, 1000, 2000, 5000)),
     "retention_s": Control(
-        "Client's compaction interval",
+        "Client compaction interval",
         {"off": 0} | {f"{s} s": s for s in (30, 10, 5, 2, 1)},
     ),
     "gogc": Control("GOGC", _counts(25, 50, 75, 100, 150, 200, 400)),

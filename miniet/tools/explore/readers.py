@@ -21,7 +21,7 @@ class WatchReader:
         self.event_count = 0
         self.last_event = ""
         self.compact_revision = 0
-        """The compaction revision, if the server cancelled the watcher for it; else
+        """The compaction revision, if the server canceled the watcher for it; else
         0."""
         self._wanted_count = inf  # the thread stalls at this event count
         self._wants_more = threading.Condition()

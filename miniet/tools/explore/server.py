@@ -12,7 +12,7 @@ from miniet.errors import MinietError
 from miniet.report.html import bundle, write_path
 from miniet.report.local import LocalHandler, LocalServer
 from miniet.report.palette import COLOURS
-from miniet.tools.explore.explorer import Explorer
+from miniet.tools.explore.explorer import Explorer, UnconfirmedError
 from miniet.tools.explore.fields import ActionError, Fields
 from miniet.tools.explore.lessons import LESSONS
 from miniet.tools.explore.projection import Settings, project
@@ -20,6 +20,7 @@ from miniet.tools.explore.projector import Projector
 
 BODY_BYTES_MAX = 4096
 _SCRIPTS = (
+    "url.js",
     "graph.js",
     "rss.js",
     "controls.js",
@@ -85,6 +86,8 @@ class _Handler(LocalHandler):
     ) -> None:
         try:
             result = compute()
+        except UnconfirmedError as error:
+            self.send_json({"question": str(error)})
         except MinietError as error:
             self.send_json({"error": str(error)}, HTTPStatus.BAD_REQUEST)
         else:

@@ -1,5 +1,7 @@
 """Operate the explorer's page, and read what it has drawn."""
 
+from contextlib import contextmanager
+
 from miniet.common.units import parse_size
 
 DESKTOP = {"width": 1366, "height": 768}
@@ -24,6 +26,16 @@ class ExplorerPage:
 
     def click(self, locator):
         locator.click()
+        self.page.locator("body[aria-busy=false]").wait_for()
+
+    @contextmanager
+    def answering(self, is_accepted):
+        """Expect the page to ask for confirmation, and wait for the result."""
+        self.page.once(
+            "dialog", lambda it: it.accept() if is_accepted else it.dismiss()
+        )
+        with self.page.expect_event("dialog"):
+            yield
         self.page.locator("body[aria-busy=false]").wait_for()
 
     def begin(self, lesson):
@@ -78,7 +90,8 @@ class ExplorerPage:
     def rss(self):
         """Return the listed parts of etcd's RSS in MiB, and their `total`."""
         rows = self.page.locator("#rss .part").all_inner_texts()
-        sizes = dict(row.strip().split("\n") for row in rows)
+        cells = (row.strip().split("\n") for row in rows)
+        sizes = {name: size for name, *_, size in cells}
         sizes["total"] = self.page.locator("#rss header strong").inner_text()[2:]
         return {name: parse_size(size) / 2**20 for name, size in sizes.items()}
 

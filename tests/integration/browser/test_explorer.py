@@ -28,9 +28,15 @@ SLIDERS_STEP = [step.focus for step in LESSONS["raft-log"].steps].index("control
 
 
 @pytest.fixture(scope="module")
-def url():
+def server():
     with untraced_explorer("3.6") as explorer, ExploreServer(explorer) as server:
-        yield server.url
+        yield server
+
+
+@pytest.fixture
+def url(server):
+    server.explorer.act({"action": "lesson", "lesson": "raft-log", "erase": "yes"})
+    return server.url
 
 
 @pytest.fixture
@@ -135,6 +141,7 @@ def test_raft_log_lesson_shows_why_memory_is_retained(command_url, page):
     explorer.next()
     expect(page.get_by_role("slider")).to_have_count(6)
     expect(explorer.page.locator("#next")).to_have_text("Next lesson: keyIndex")
+    explorer.toggle_free_play()
     check_views(explorer)
 
 
@@ -155,12 +162,11 @@ def test_settings_sliders_update_the_simulated_memory_graph(explorer):
     assert explorer.rss()["mapped backend"] == 0
     axis = graph.locator(".grid").all_text_contents()
     explorer.slide("Catch-up entries", "Home")
-    explorer.slide("Auto-compaction", "End")
+    explorer.slide("compaction interval", "End")
     expect(graph.locator(".kill")).to_have_count(0)
     assert graph.locator(".grid").all_text_contents() == axis
     assert command.text_content().splitlines()[0] == (
-        "GOGC=150 etcd --snapshot-count=100 --snapshot-catchup-entries=100 "
-        "--auto-compaction-retention=1s"
+        "GOGC=150 etcd --snapshot-count=100 --snapshot-catchup-entries=100"
     )
     assert explorer.fits_height()
     page.set_viewport_size(PHONE)
@@ -202,7 +208,7 @@ def test_slider_positions_are_saved_in_the_url_and_survive_a_reload(
     expect(page.locator(".ceiling")).to_have_text("limit 1 GiB")
     expect(page.locator("#projection .column").last).to_have_text("restart")
     expect(page.locator("#settings pre")).to_contain_text("--snapshot-count=100 ")
-    explorer.next()
+    page.locator("#next").click()
     expect(page.locator("#controls")).to_be_hidden()
     assert "?" not in page.url
     page.go_back()
@@ -238,11 +244,12 @@ def test_each_lesson_step_has_its_own_url_so_back_and_forward_buttons_work(
     page.reload()
     check("experiment", "Your own experiment")
     page.go_back()
-    check("index/2", "A delete adds a tombstone")
+    check("free/index/2", "A delete adds a tombstone")
     page.go_forward()
     check("experiment", "Your own experiment")
-    for _ in range(4):
-        page.go_back()
+    with explorer.answering(True):
+        for _ in range(5):
+            page.go_back()
     check("raft-log", "Why does compaction not free")
     page.go_forward()
     check("index", "What is a generation?")
@@ -412,9 +419,9 @@ def test_compaction_cancels_a_victim_watcher(explorer):
         explorer.press(button, size="4KiB", count=200)
     expect(explorer.find("watchers", "strong.state")).to_have_text("victim")
     explorer.press("Compact")
-    expect(explorer.find("watchers", ".behind")).to_contain_text("will be cancelled")
+    expect(explorer.find("watchers", ".behind")).to_contain_text("will be canceled")
     explorer.press("Resume")
-    expect(explorer.find("server", ".connection")).to_contain_text("cancelled")
+    expect(explorer.find("server", ".connection")).to_contain_text("canceled")
 
 
 def test_range_lesson_shows_a_response_for_each_client(explorer):
@@ -563,7 +570,8 @@ def test_user_can_view_earlier_actions_and_then_resume_the_lesson(explorer):
     assert explorer.texts("backend", ".number") == ["2", "3", "4"]
     explorer.click(explorer.page.locator("#history tr").last)
     expect(explorer.page.locator("#next")).to_have_text("Resume “keyIndex” at step 2")
-    explorer.next()
+    with explorer.answering(True):
+        explorer.next()
     assert heading(explorer) == step
     assert explorer.texts("backend", ".number") == ["2", "3", "4", "5"]
 

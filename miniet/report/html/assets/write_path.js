@@ -301,7 +301,7 @@ const drawWritePath = (() => {
         div(
           classes("histories", index.keys.length > KEYS_ROOMY_MAX && "dense"),
           ...rows,
-          omitted(index.omitted_count, "more keys"),
+          omitted(index.omitted_count, index.omitted_count === 1 ? "more key" : "more keys"),
           empty(rows, "No keys"),
         ),
       ],
@@ -423,7 +423,7 @@ const drawWritePath = (() => {
     // A watcher that needs a compacted revision reads nothing more from the backend.
     const isLost = item.next_revision < view.now.compact_revision;
     const last = isLost ? view.now.compact_revision - 1 : view.now.revision;
-    const label = isLost ? "compacted, so it will be cancelled" : "only in the backend";
+    const label = isLost ? "compacted, so it will be canceled" : "only in the backend";
     const rest = bracket(
       isLost ? "behind lost" : "behind",
       label,

@@ -59,7 +59,7 @@ const dataDirectory = (() => {
     return group(
       "db, the backend’s file",
       row("ls -l", files.db_bytes),
-      row("endpoint status", files.reported_bytes),
+      row("real etcd’s endpoint status", files.reported_bytes),
       row("in use", backend.in_use_bytes),
     );
   }

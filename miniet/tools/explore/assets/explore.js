@@ -3,8 +3,6 @@
 
 const POLL_MS = 300;
 const DISCONNECTED = "miniet explore has stopped. Run it again, and open the URL that it prints.";
-const EXPERIMENT = "#experiment";
-const SETTINGS = "#settings";
 const HEAP_PARTS = ["raft_log", "index", "leases", "watchers", "server"];
 const ALARMS = {
   NOSPACE: "the backend reached its quota, and puts are rejected until you run etcdctl alarm disarm",
@@ -19,10 +17,8 @@ let measured;
 /** Requests run one after another, so that an old state never replaces a newer one. */
 let lastRequest = Promise.resolve();
 let actionCount = 0;
-/** Whether the user has asked for all actions, boxes and figures. */
-let isFreePlay = false;
-/** Whether free play shows the large graph and its sliders in place of the diagram. */
-let isTuning = false;
+/** The error of the last action and of the last poll; empty after a success. */
+const problems = { action: "", poll: "" };
 
 // ---- requests
 
@@ -34,56 +30,57 @@ async function call(route, action) {
     .catch(() => ({ error: DISCONNECTED }));
 }
 
-function showProblem(message) {
-  const text = message === "" || message === DISCONNECTED ? message : `Error: ${message}.`;
+/** Show the error of a result from `source`, or clear that source's earlier error. */
+function showProblem(source, { error }) {
+  // Only polls report a lost connection, because only they notice when it is back.
+  if (error === DISCONNECTED) problems[source] = source === "poll" ? error : "";
+  else problems[source] = error ? `Error: ${error}.` : "";
+  const text = problems.poll || problems.action;
   if (byId("problem").textContent !== text) byId("problem").textContent = text;
 }
 
-function act(action) {
+/** Send an action, and show its result. If it succeeds, switch to `mode`, if any. */
+function act(action, mode) {
   actionCount += 1;
-  isTuning = false;
   document.body.ariaBusy = true;
   lastRequest = lastRequest.then(async () => {
-    const result = await call("action", action);
-    showProblem(result.error ?? "");
-    if (!result.error) show(result);
+    let result = await call("action", action);
+    if (result.question && confirm(result.question)) result = await call("action", { ...action, erase: "yes" });
+    showProblem("action", result);
+    const isDone = !result.error && !result.question;
+    // An action that has failed can still have changed the server.
+    if (!isDone) result = await call("state");
     actionCount -= 1;
-    if (!result.error && !result.traced) lastRequest = lastRequest.then(measure);
-    // Several presses of the browser's Back must not rewrite the entries that they pass.
-    if (action.action !== "open" && action.row !== "") showUrl("pushState");
-    else if (!actionCount) showUrl("replaceState");
+    if (!result.error) {
+      // Several presses of the browser's Back must not rewrite the entries that they pass.
+      if (action.action !== "open" && action.row !== "") writeUrl("pushState", result, isDone ? { mode } : {});
+      else if (!actionCount) writeUrl("replaceState", result);
+      show(result);
+      if (!result.traced) lastRequest = lastRequest.then(measure);
+    }
     document.body.ariaBusy = actionCount > 0;
   });
 }
 
 async function poll() {
-  const result = await call("state");
-  if (result.error) showProblem(result.error);
-  else if (JSON.stringify(result) !== JSON.stringify(state)) {
-    show(result);
-    if (!actionCount) showUrl("replaceState");
-  }
+  const [result, hadFailed] = [await call("state"), problems.poll];
+  showProblem("poll", result);
+  if (result.error || (!hadFailed && JSON.stringify(result) === JSON.stringify(state))) return;
+  if (!actionCount) writeUrl("replaceState", result);
+  show(result);
 }
 
-// ---- a URL for each step, such as #raft-log/3
-
-function showUrl(method) {
+/** Show the state on the screen in another mode. */
+function switchMode(mode, method = "pushState") {
   if (!state) return;
-  const place = state.position === null ? EXPERIMENT : `#${state.lesson}${state.position ? `/${state.position}` : ""}`;
-  const hash = (isTuning ? SETTINGS : place) + (byId("controls").hidden ? "" : sliders.query());
-  if (hash !== location.hash) history[method](null, "", hash);
+  writeUrl(method, state, { mode });
+  show(state);
 }
 
-function followUrl(url) {
-  const [hash, query] = url.hash.split("?");
-  if (!hash) return;
-  const [lesson, step = ""] = hash.slice(1).split("/");
-  if (hash === SETTINGS) {
-    isFreePlay = isTuning = true;
-    if (state) show(state);
-  } else act(hash === EXPERIMENT ? { action: "show", row: "" } : { action: "open", lesson, step });
-  // Last, because the sliders write the present place back into the URL.
-  if (query) sliders.follow(query);
+function followUrl() {
+  const { mode, action } = readUrl();
+  if (action) act(action);
+  else switchMode(mode, "replaceState");
 }
 
 const pause = () => new Promise((resolve) => setTimeout(resolve, POLL_MS));
@@ -116,9 +113,16 @@ async function followTracing() {
 // ---- drawing
 
 const lesson = () => report.lessons[state.lesson];
-const lessonStep = () => lesson().steps[state.position - 1];
+const isTuning = () => readUrl().mode === "settings";
+const isGuided = () => readUrl().mode === "lesson" && state.position !== null;
+/** Whether a step draws a simulated load in place of the server. Free play has no such picture. */
+const isSimulated = (step) => Boolean(step?.projection) || step?.focus === "controls";
 
-const isGuided = () => !isFreePlay && state.position !== null;
+/** The step whose text is on the screen, if any. */
+function lessonStep() {
+  const step = lesson().steps[state.position - 1];
+  return isTuning() || (!isGuided() && isSimulated(step)) ? undefined : step;
+}
 
 /** The boxes that the lesson has introduced; undefined for all. */
 function shownParts() {
@@ -151,16 +155,16 @@ function actionButton(label, action) {
 }
 
 function show(next) {
-  const isSwitch = document.body.classList.contains("tuning") !== isTuning;
-  const isChange = isSwitch || ["row", "change_count", "member"].some((name) => next[name] !== state?.[name]);
-  const isOtherMember = next.row === state?.row;
+  const isNew = ["row", "change_count", "member"].some((name) => next[name] !== state?.[name]);
+  const isOtherMember = isNew && next.row === state?.row;
   state = next;
+  const mode = isGuided() ? "guided" : isTuning() ? "tuning" : "free";
+  const isChange = isNew || !document.body.classList.contains(mode);
   const step = lessonStep();
   const has = (part) => shownParts()?.includes(part) ?? true;
-  document.body.classList.toggle("guided", isGuided());
-  document.body.classList.toggle("tuning", isTuning);
-  Object.assign(byId("everything"), { ariaPressed: !isGuided(), disabled: state.position === null });
-  showDiagram(isChange && state.position !== null ? (step?.revision ?? null) : undefined);
+  document.body.className = mode;
+  Object.assign(byId("everything"), { ariaPressed: !isGuided(), disabled: state.position === null && !isTuning() });
+  showDiagram(isNew && state.position !== null ? (step?.revision ?? null) : undefined);
   const projection = showGraph(step, isGuided() && has("rss"));
   showSummary((!projection && step?.table) || []);
   const isReplaced = Boolean(projection) || (isGuided() && step?.focus === "table");
@@ -181,16 +185,16 @@ function show(next) {
     button.disabled = state.is_put_paused && !["step", "reset"].includes(button.value);
   }
   byId("connect").querySelector("pre").textContent = `etcdctl --endpoints=${state.endpoints} put hello world`;
-  if (isOtherMember) scrollHistory();
-  else showFocus();
+  scrollHistory();
+  if (!isOtherMember && (isNew || mode !== "free")) showFocus();
 }
 
 /** Draw RSS, and return the projection that has taken the diagram's place, if any. */
 function showGraph(step, isSubject) {
-  const hasControls = isTuning || step?.focus === "controls";
+  const hasControls = isTuning() || step?.focus === "controls";
   // A lesson's own projections have one scale, so that they can be compared.
   const highest = highestOf(lesson().steps.flatMap((each) => each.projection?.history ?? []));
-  const projection = hasControls ? sliders.projection() : step?.projection && { ...step.projection, highest };
+  const projection = hasControls ? sliders.draw() : step?.projection && { ...step.projection, highest };
   const isLarge = Boolean(projection) || isSubject;
   drawRss(byId("rss"), byId("projection"), { ...state, row: shownRow() }, { projection, isLarge, focus: step?.focus });
   document.body.classList.toggle("projected", Boolean(projection));
@@ -214,13 +218,16 @@ function showSummary([heading, ...rows]) {
 
 function scrollHistory() {
   const [past, row] = [byId("past"), byId("history").querySelector(".shown")];
-  if (row && !row.matches(":hover"))
-    past.scrollTop += row.getBoundingClientRect().bottom - past.getBoundingClientRect().bottom + 6;
+  if (!row || row.matches(":hover")) return;
+  past.scrollTop += row.getBoundingClientRect().bottom - past.getBoundingClientRect().bottom + 6;
+  // Scroll on to the start of a row, so that the heading covers no part of one.
+  const edge = past.querySelector("th").getBoundingClientRect().bottom;
+  const tops = [...byId("history").rows].map((each) => each.getBoundingClientRect().top - edge);
+  past.scrollTop += tops.slice(0, row.sectionRowIndex + 1).find((top) => top > -1) ?? 0;
 }
 
 function showFocus() {
-  scrollHistory();
-  if (state.position === null && !isTuning) return;
+  if (state.position === null && !isTuning()) return;
   const focus = [...document.querySelectorAll(".focus")].find((each) => each.offsetParent);
   // On a wide screen, RSS stays in view while the rest scrolls.
   if (!focus || focus === byId("rss")) scrollTo(0, 0);
@@ -233,9 +240,6 @@ function showNotes() {
   const isBypassed = state.position === null && state.members.some((member) => member.progress && member.name === name);
   const notes = [
     ...(isBypassed && state.rss ? [note(`Actions go to the majority’s leader, and not to ${name}.`)] : []),
-    ...(state.is_earlier && state.position === null
-      ? [note("This is an earlier moment. Actions apply to the newest one.")]
-      : []),
     ...state.inspection.alarms.map((alarm) =>
       note(`The ${alarm} alarm is active: ${ALARMS[alarm] ?? "writes may be rejected"}.`, "critical"),
     ),
@@ -249,8 +253,18 @@ function showNotes() {
           ),
         ]),
   ];
-  // A lesson's own text covers its steps.
-  patchChildren(byId("notes"), isGuided() && !state.inspection.alarms.length ? [] : notes);
+  const earlier = element(
+    "p",
+    {},
+    "This is an earlier moment. Your own changes are in ",
+    element("a", { href: "#experiment" }, "the newest one"),
+    ", to which actions apply.",
+  );
+  patchChildren(byId("notes"), [
+    ...(state.is_earlier && state.has_own_changes && !isTuning() ? [earlier] : []),
+    // A lesson's own text covers its steps.
+    ...(isGuided() && !state.inspection.alarms.length ? [] : notes),
+  ]);
 }
 
 function showDiagram(select) {
@@ -302,7 +316,7 @@ function connections() {
       element("strong", {}, `Watch client ${watcher}`),
       element("bdi", { className: "key-text" }, client.key),
       client.is_stalled ? element("strong", { className: "critical" }, "stalled") : "",
-      client.compact_revision ? element("strong", { className: "critical" }, "cancelled by compaction") : "",
+      client.compact_revision ? element("strong", { className: "critical" }, "canceled by compaction") : "",
       note(received),
       client.is_stalled ? actionButton("Read 10", { action: "resume", watcher, count: "10" }) : "",
       client.is_stalled
@@ -346,75 +360,75 @@ function paragraphs(text) {
   return unbroken.split("\n\n").map((each) => element("p", {}, ...each.split(/(`.+?`|\*\*.+?\*\*)/).map(inline)));
 }
 
+/** Whether the card is about the user's own experiment, and not about a step of the lesson. */
+const isExperiment = () => state.position === null || (state.position > 0 && !lessonStep());
+
+/** Go to the next or the previous step. Free play continues, unless it cannot draw that step. */
+function move(action, position) {
+  act({ action }, isSimulated(lesson().steps[position - 1]) ? "lesson" : undefined);
+}
+
 /** What the lesson's card shows now, and what its button does. */
 function lessonCard() {
-  const begin = (name) => ({ action: "lesson", lesson: name });
+  const begin = (name) => () => act({ action: "lesson", lesson: name });
   const names = Object.keys(report.lessons);
   const { question, text, steps, title } = lesson();
-  if (isTuning) {
+  if (isTuning()) {
     const card = report.lessons[names[0]].steps.find((step) => step.focus === "controls");
-    return { ...card, button: "Show the server again", action: { action: "select", member: state.member } };
+    return { ...card, button: "Show the server again", press: () => switchMode("free") };
   }
-  if (state.position === null) {
+  if (isExperiment()) {
     const help =
       "Point at an action to see which fields it uses. **Step** moves one put through the write path." +
       "\n\nTry a restart after some large puts, or a watch from an old revision. " +
       (state.has_processes
         ? "The selected member has buttons of its own."
         : "To pause, isolate or kill a member, begin with the lesson Followers or Crash.");
-    const done = state.steps_done;
-    const button = done ? `Resume “${title}” at step ${done}` : `Start the lesson “${title}”`;
+    const done = state.position ?? state.steps_done;
+    const replay = { action: "lesson", lesson: state.lesson, step: `${done || ""}` };
     return {
       heading: "Your own experiment",
       text: help,
-      button,
-      action: { ...begin(state.lesson), step: `${done || ""}` },
+      button: done ? `Resume “${title}” at step ${done}` : `Start the lesson “${title}”`,
+      press: () => (state.position === null ? act(replay, "lesson") : switchMode("lesson")),
     };
   }
   const card = lessonStep() ?? { heading: question, text };
   if (state.position < steps.length)
-    return { ...card, button: steps[state.position].button, action: { action: "next" } };
+    return { ...card, button: steps[state.position].button, press: () => move("next", state.position + 1) };
   const following = names[names.indexOf(state.lesson) + 1];
-  if (!following) return { ...card, button: "Back to the first lesson", action: begin(names[0]) };
-  return { ...card, button: `Next lesson: ${report.lessons[following].title}`, action: begin(following) };
+  if (!following) return { ...card, button: "Back to the first lesson", press: begin(names[0]) };
+  return { ...card, button: `Next lesson: ${report.lessons[following].title}`, press: begin(following) };
 }
 
 function showLesson() {
-  const { heading, text, button, action } = lessonCard();
+  const { heading, text, button, press } = lessonCard();
+  const isInLesson = !isExperiment() && !isTuning();
   const dots = lesson().steps.map((_, index) => element("i", { className: index < state.position ? "done" : "" }));
-  byId("progress").replaceChildren(...(state.position === null ? [] : [element("span", {}, lesson().title), ...dots]));
+  byId("progress").replaceChildren(...(isInLesson ? [element("span", {}, lesson().title), ...dots] : []));
   byId("explanation").replaceChildren(element("h1", {}, heading), ...paragraphs(text));
   byId("explanation").scrollTop = 0;
-  // A double click must not skip a step.
-  Object.assign(byId("next"), { textContent: button, onclick: () => actionCount || act(action) });
+  // A press during an action would skip the step that the action is about to show.
+  Object.assign(byId("next"), { textContent: button, onclick: () => actionCount || press() });
   Object.assign(byId("back"), {
-    hidden: !state.position || isTuning,
-    onclick: () => actionCount || act({ action: "back" }),
+    hidden: !isInLesson || !state.position,
+    onclick: () => actionCount || move("back", state.position - 1),
   });
   const choices = Object.entries(report.lessons).map(([name, { title }], index) => ({
     label: `${index + 1}. ${title}`,
-    isPressed: name === state.lesson && state.position !== null,
-    choose: () => {
-      isFreePlay = false;
-      act({ action: "lesson", lesson: name });
-    },
+    isPressed: name === state.lesson && isInLesson,
+    choose: () => act({ action: "lesson", lesson: name }, "lesson"),
   }));
   showChoices(byId("lessons"), choices);
 }
 
-byId("everything").onclick = () => {
-  [isFreePlay, isTuning] = [!isFreePlay, false];
-  show(state);
-  showUrl("replaceState");
-  scrollHistory();
-};
+byId("everything").onclick = () => switchMode(readUrl().mode === "free" ? "lesson" : "free");
+byId("tune").onclick = () => switchMode(isTuning() ? "free" : "settings");
 
-byId("tune").onclick = () => {
-  isTuning = !isTuning;
-  show(state);
-  showUrl("pushState");
-  showFocus();
-};
+// A click changes what these buttons do, so the second click of a double-click is ignored.
+for (const each of document.querySelectorAll(".masthead, #steps, #members")) {
+  each.addEventListener("click", (event) => event.detail > 1 && event.stopPropagation(), { capture: true });
+}
 
 // ---- the form
 
@@ -451,7 +465,7 @@ document.addEventListener("click", ({ target }) => {
 });
 
 history.scrollRestoration = "manual";
-addEventListener("hashchange", ({ newURL }) => followUrl(new URL(newURL)));
-followUrl(location);
+addEventListener("popstate", followUrl);
+followUrl();
 follow();
 if (report.isTraced) followTracing();

@@ -68,7 +68,7 @@ const drawMembers = (() => {
     bar.dataset.part = "backend";
     bar.style.setProperty("--share", `${(100 * used) / bytes}%`);
     bar.style.width = `${(100 * bytes) / Math.max(...members.map((each) => each.etcd_files.reported_bytes))}%`;
-    return div("", element("strong", { className: "db" }, `DB SIZE ≈ ${size(bytes)}`), bar);
+    return div("", element("strong", { className: "db" }, `real etcd’s DB SIZE ≈ ${size(bytes)}`), bar);
   }
 
   function row(state, member, indexes, hasFiles) {
@@ -89,7 +89,11 @@ const drawMembers = (() => {
     const identity = div("identity", label, role);
     const db =
       hasPeers && log.role && !isGuided()
-        ? element("strong", { className: "db" }, `endpoint status ≈ ${size(member.etcd_files.reported_bytes)}`)
+        ? element(
+            "strong",
+            { className: "db" },
+            `real etcd’s endpoint status ≈ ${size(member.etcd_files.reported_bytes)}`,
+          )
         : "";
     const controls = div(
       "standing",

@@ -16,6 +16,7 @@ from miniet.common.keys import key_text
 from miniet.common.system import reserve_port
 from miniet.pb import rpc_pb2
 from miniet.tools.explore import readers, sandbox
+from miniet.tools.explore.explorer import UnconfirmedError
 from miniet.tools.explore.lessons import LESSONS
 from miniet.tools.explore.projection import CONTROLS
 from miniet.tools.explore.server import ExploreServer
@@ -32,7 +33,7 @@ def server():
 
 @pytest.fixture
 def explorer(server):
-    server.explorer.act({"action": "lesson", "lesson": "raft-log"})
+    server.explorer.act({"action": "lesson", "lesson": "raft-log", "erase": "yes"})
     return server.explorer
 
 
@@ -339,11 +340,14 @@ def test_lesson_steps_that_send_no_request_are_not_in_the_graph(explorer, name):
 
 
 @pytest.mark.extended
-def test_going_back_in_a_lesson_and_pressing_next_discards_the_users_writes(explorer):
+def test_going_back_in_a_lesson_and_pressing_next_asks_before_it_erases(explorer):
     explorer.act({"action": "next"})
     row = explorer.act(PUT)["history"][-2]["row"]
     assert explorer.act({"action": "show", "row": str(row)})["position"] == 1
-    state = explorer.act({"action": "next"})
+    with pytest.raises(UnconfirmedError):
+        explorer.act({"action": "next"})
+    assert explorer.sandbox.client.get("foo") == b"\0"
+    state = explorer.act({"action": "next", "erase": "yes"})
     assert (state["position"], state["inspection"]["compact_revision"]) == (2, 5)
 
 
@@ -380,7 +384,7 @@ def test_cluster_without_a_quorum_is_explained_and_recovers(server, explorer):
     act("restart")
     members = explorer.act(PUT)["members"]
     assert [each["raft_log"]["entries"][-1]["kind"] for each in members] == ["put"] * 3
-    explorer.act({"action": "lesson", "lesson": "index"})
+    explorer.act({"action": "lesson", "lesson": "index", "erase": "yes"})
     assert explorer.sandbox.processes == ()
 
 

@@ -66,6 +66,6 @@ def test_size_after_another_clients_write_is_not_used_as_the_empty_server_baseli
 
 
 def test_no_tracemalloc_sizes_are_shown_after_a_client_turns_tracing_off(explorer):
-    explorer.act({"action": "lesson", "lesson": "index", "step": "1"})
+    explorer.act({"action": "lesson", "lesson": "index", "step": "1", "erase": "yes"})
     explorer.sandbox.server.set_tracing(False)
     assert (explorer.measure(), explorer.state()["traced"]) == ({}, {})
