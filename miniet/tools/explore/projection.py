@@ -75,8 +75,7 @@ CONTROLS: Final = {
     "puts": Control("Puts", _counts(100, 200, 500, 1_000, 2_000, 5_000, 10_000)),
     "catch_up": Control("Catch-up entries", _counts(100, 200, 500, 1000, 2000, 5000)),
     "retention_s": Control(
-        "Client compaction interval",
-        {"off": 0} | {f"{s} s": s for s in (30, 10, 5, 2, 1)},
+        "Client compaction", {"off": 0} | {f"{s} s": s for s in (30, 10, 5, 2, 1)}
     ),
     "gogc": Control("GOGC", _counts(25, 50, 75, 100, 150, 200, 400)),
     "limit_bytes": Control("Memory limit", _sizes(64 * MIB, 9) | {"none": 0}),

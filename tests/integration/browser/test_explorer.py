@@ -162,7 +162,7 @@ def test_settings_sliders_update_the_simulated_memory_graph(explorer):
     assert explorer.rss()["mapped backend"] == 0
     axis = graph.locator(".grid").all_text_contents()
     explorer.slide("Catch-up entries", "Home")
-    explorer.slide("compaction interval", "End")
+    explorer.slide("Client compaction", "End")
     expect(graph.locator(".kill")).to_have_count(0)
     assert graph.locator(".grid").all_text_contents() == axis
     assert command.text_content().splitlines()[0] == (
