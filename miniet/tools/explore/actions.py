@@ -64,8 +64,7 @@ def run(sandbox: Sandbox, fields: Fields) -> str:
 def _failure(error: ClientError, done: str = "") -> ActionError:
     """Describe a failed request without gRPC terms or the member's address.
 
-    Args:
-        done: what the action has achieved nevertheless, such as `stored 3 of 5 puts`.
+    `done` is what the action has achieved nevertheless, such as `stored 3 of 5 puts`.
     """
     reason, summary = str(error).rpartition(": ")[2], done
     reason = _REASONS.get(reason, f"the server has rejected the request ({reason})")

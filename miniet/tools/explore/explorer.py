@@ -86,7 +86,7 @@ class Explorer:
         own = {
             "lesson": self._choose_lesson,
             "open": self._open,
-            "reset": lambda _: self._begin_lesson(self._lesson_name, 0, may_erase=True),
+            "reset": lambda _: self._begin_lesson(self._lesson_name, 0, fields),
             "next": self._next,
             "back": self._back,
             "show": self._show,
@@ -129,12 +129,12 @@ class Explorer:
     def _choose_lesson(self, fields: Fields) -> None:
         earlier = self._lesson_name
         try:
-            self._begin_lesson(*_place(fields), may_erase=fields.may_erase)
+            self._begin_lesson(*_place(fields), fields)
         except MinietError:
             # If no member started, as with a cluster on Windows, return to the previous
             # lesson.
             if self._lesson_name != earlier and not self.sandbox.running():
-                self._begin_lesson(earlier, 0, may_erase=True)
+                self._begin_lesson(earlier, 0, fields)
             raise
 
     def _open(self, fields: Fields) -> None:
@@ -144,12 +144,11 @@ class Explorer:
         else:
             self._choose_lesson(fields)
 
-    def _begin_lesson(self, name: str, position: int, *, may_erase: bool) -> None:
+    def _begin_lesson(self, name: str, position: int, fields: Fields) -> None:
         """Run a lesson up to a step on a new server. Nothing else erases data."""
+        may_erase = fields.text("action") == "reset" or fields.text("erase") == "yes"
         if self._has_own_changes and not may_erase:
-            raise UnconfirmedError(
-                "The lesson needs a new server. Erase your own keys and history?"
-            )
+            raise UnconfirmedError("Erase your keys and history to run the lesson?")
         self._lesson_name, self._has_own_changes = name, False
         self.sandbox.reset(self._lesson.process_count)
         self._begin_history()
@@ -171,8 +170,7 @@ class Explorer:
         if position + 1 < len(self._steps):
             self._view_step(position + 1)
         elif self._history[-1].position is None:
-            name = self._lesson_name
-            self._begin_lesson(name, position + 1, may_erase=fields.may_erase)
+            self._begin_lesson(self._lesson_name, position + 1, fields)
         else:
             self._run_step()
 
@@ -199,7 +197,7 @@ class Explorer:
                     Scene.of(sandbox)
                 self._run(Fields(each))
         except MinietError as error:
-            self._record(_effect_of(error) or _REJECTED, None)
+            self._record(getattr(error, "summary", "") or _REJECTED, None)
             raise
         if is_reached := step.is_reached:
             sandbox.settle()
@@ -217,7 +215,7 @@ class Explorer:
         try:
             summary = self._run(fields)
         except MinietError as error:
-            if effect := _effect_of(error):
+            if effect := getattr(error, "summary", ""):
                 self._has_own_changes = True
                 self._record(effect, None)
             # The server rejects some requests only when it applies their entries, so
@@ -310,11 +308,6 @@ class Explorer:
             "steps_done": len(self._steps) - 1,
             "history": describe_history(self._history, self._member),
         }
-
-
-def _effect_of(error: MinietError) -> str:
-    """Return what a failed action has done nevertheless; empty if nothing."""
-    return error.summary if isinstance(error, ActionError) else ""
 
 
 def _place(fields: Fields) -> tuple[str, int]:

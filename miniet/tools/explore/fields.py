@@ -57,11 +57,6 @@ class Fields:
             raise ActionError('prefix must be "on" or empty')
         return bool(self.text("prefix"))
 
-    @property
-    def may_erase(self) -> bool:
-        """Whether the user has agreed to lose their changes to the server."""
-        return self.text("erase") == "yes"
-
     def key(self, *, may_be_empty: bool = False) -> bytes:
         r"""Return the key; `\xff` stands for a byte and `\\` for a backslash."""
         key = _ESCAPE.sub(_unescape, to_bytes(self.text("key")))
