@@ -58,6 +58,8 @@ TOKEN_TTL_S = 300
 """Default of --auth-token-ttl in all releases."""
 REVISION_COMPACTION_S = 300
 """Time between two automatic compactions with --auto-compaction-mode=revision."""
+_PERIODIC_COMPACTION_S_MAX = 3600
+"""With --auto-compaction-mode=periodic, etcd compacts at least once per hour."""
 WATCH_BATCH_REVISIONS = 1_000
 """The most revisions in a response to a watcher that catches up (`watchBatchMaxRevs`).
 etcd has no other limit on such a response."""
@@ -200,7 +202,7 @@ them."""
 
 def compaction_interval_s(retention_s: float) -> float:
     """Return the time between two compactions with --auto-compaction-mode=periodic."""
-    return min(retention_s, 3600)
+    return min(retention_s, _PERIODIC_COMPACTION_S_MAX)
 
 
 @dataclass(frozen=True, slots=True)

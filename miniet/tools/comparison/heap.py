@@ -9,9 +9,7 @@ from miniet.memory.go_sizes import Go, size_class
 from miniet.memory.structures import go_heap_sizes
 from miniet.probe.heap_owners import KEY_BYTES_MAX, Owner, owner_of
 from miniet.probe.heap_profile import parse_text, sampling_rate
-from miniet.probe.metrics import Metrics
 from miniet.tools.comparison.etcd_calls import EtcdCalls
-from miniet.tools.comparison.revisions import count_revisions
 
 SAMPLING_RATE = 16_384
 """Bytes between two samples of the heap profile. Go's default is 512 KiB."""
@@ -23,10 +21,10 @@ class LiveHeap:
     """The heap after a garbage collection; `structures` is empty without a profile."""
 
     total_bytes: int
+    revision: int
     key_count: int
     lease_count: int
     watcher_count: int
-    revision_count: int | None
     structures: dict[str, int]
     is_coarse: bool = False
     has_watch_streams: bool = False
@@ -46,13 +44,9 @@ def read_live_heap(
         key_lengths: how many distinct keys of each length were put.
         has_all_keys: if False, all small decoded objects count as keys too.
     """
-    etcd.revision()  # a read waits for a running commit
-    metrics = Metrics(etcd.read_page("/metrics")).sample
-    key_count, watcher_count, stream_count = (
-        int(metrics.get(f"etcd_debugging_mvcc_{name}_total") or 0)
-        for name in ("keys", "watcher", "watch_stream")
-    )
-    counts = key_count, len(etcd.leases()), watcher_count, count_revisions(etcd)
+    revision = etcd.revision()  # a read waits for a running commit
+    keys, watchers, stream_count = etcd.read_gauges("keys", "watcher", "watch_stream")
+    counts = revision, keys, len(etcd.leases()), watchers
     for _ in range(3):  # the second collection empties gRPC's buffer pools
         text = etcd.read_page("/debug/pprof/heap?gc=1&debug=1")
     profile, rate = parse_text(text, by_size=True), sampling_rate(text)

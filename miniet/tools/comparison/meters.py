@@ -27,6 +27,7 @@ from miniet.tools.comparison.result import (
     EtcdReading,
     NodeReading,
 )
+from miniet.tools.comparison.revisions import count_revisions
 
 
 class NodeMeter:
@@ -140,6 +141,8 @@ class EtcdMeter:
         peak_bytes = self._peak_bytes if self._has_peak else None
         mapped_bytes = process.mapped_bytes if process else None
         status = self._calls.status()
+        # Count on the first etcd, because the second compacts on its own timer.
+        revision_count = count_revisions(self._calls)
         sizes: dict[str, int | None] = {}
         heap_bytes = None
         if heap := self._measure_heap():
@@ -171,12 +174,22 @@ class EtcdMeter:
             is_coarse=bool(heap and heap.is_coarse),
             stack_bytes=memstats["StackInuse"],
             in_use_bytes=status.dbSizeInUse,
-            key_count=heap.key_count if heap else None,
+            key_count=self._count_keys(heap, status.header.revision),
             lease_count=heap.lease_count if heap else None,
             watcher_count=heap.watcher_count if heap else None,
-            revision_count=heap.revision_count if heap else None,
+            revision_count=revision_count,
             alarms=tuple(sorted({each.kind for each in parse_alarms(status.errors)})),
         )
+
+    def _count_keys(self, heap: LiveHeap | None, revision: int) -> int:
+        """Return the number of live keys in the first etcd, which is at `revision`.
+
+        Reading its metrics adds 0.5 MiB to its RSS, so use the second etcd's count if
+        that has had the same writes. It can lack those that exceeded the quota.
+        """
+        if heap and heap.revision == revision:
+            return heap.key_count
+        return self._calls.read_gauges("keys")[0]
 
     def _read_peak(self) -> ProcessMemory | None:
         process = self._process()

@@ -60,6 +60,8 @@ def row_notes(
     largest_bytes = max(growth(name) for name in rows if name != MAPPED)
     least_bytes = max(_GROWTH_BYTES_MIN, _GROWTH_SHARE_MIN * largest_bytes)
     rows = [name for name in rows if growth(name) >= least_bytes]
+    if any("NOSPACE" in each.alarms for each in on_etcd):
+        rows.append("NOSPACE")
     if _AUTO_COMPACTION in texts:
         rows.append(_AUTO_COMPACTION)
     if any(each.lease_count for side in (on_etcd, on_node) for each in side):
@@ -90,9 +92,12 @@ def note_texts(
     """
     flags = Settings.read(arguments, None, lambda _: None).values
     schedule = _auto_compaction(flags)
-    default = (
-        "" if schedule else ", which is off by default (--auto-compaction-retention),"
-    )
+    compaction = 'Compaction lowers "in use" (at the latest with the next write),'
+    if not schedule:
+        compaction = (
+            "Compaction, which is off by default (--auto-compaction-retention), lowers "
+            '"in use",'
+        )
     return ({_AUTO_COMPACTION: schedule} if schedule else {}) | {
         "raft log": _raft_log(release, rule),
         "keyIndex": _key_index(release),
@@ -129,9 +134,14 @@ def note_texts(
         ),
         MAPPED: _mapped_backend(release, flags),
         "backend": (
-            f'Each put or delete adds a revision. Compaction{default} lowers "in use", '
-            'and writes reuse the rest. Only a defragmentation shrinks the file to "in '
-            'use", and it needs memory.'
+            f"Each put or delete adds a revision. {compaction} and writes reuse the "
+            'rest. Only a defragmentation shrinks the file to "in use", and it needs '
+            "memory."
+        ),
+        "NOSPACE": (
+            "A write would have exceeded the quota. etcd now rejects puts and lease "
+            "grants, even after a compaction, a defragmentation or a restart, until "
+            "you run `etcdctl alarm disarm`."
         ),
         "WAL": _wal(flags),
     }
@@ -168,8 +178,8 @@ def _garbage(release: Release, variables: Mapping[str, str]) -> str:
     if variables.get("GOGC") or variables.get("GOMEMLIMIT"):
         amount = "what GOGC and GOMEMLIMIT allow"
     return (
-        f"It starts near 25 MiB. Writes and backups add {amount}, and a large range, "
-        f"delete, defrag or restart more, for minutes. {_range(release)}"
+        f"It starts near 25 MiB. Steady load or backups add {amount}; a large "
+        f"range, delete, defrag or restart more, for minutes. {_range(release)}"
     )
 
 

@@ -52,10 +52,7 @@ def excess_remarks(stages: Sequence[Stage]) -> Iterator[str]:
 def unmeasured_remarks(stages: Sequence[Stage]) -> Iterator[str]:
     """Yield a remark on unknown counts of revisions, and one on the platform."""
     if on_etcd := [stage.etcd for stage in stages if stage.etcd]:
-        if any(
-            each.revision_count is None and each.key_count is not None
-            for each in on_etcd
-        ):
+        if any(each.revision_count is None for each in on_etcd):
             yield (
                 "The revisions with ? are unknown: they are counted in the backend's "
                 "file, and etcd was still compacting or had uncommitted writes."

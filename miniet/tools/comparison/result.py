@@ -83,9 +83,9 @@ class EtcdReading:
     in_use_bytes: the part of the backend that is not free pages, `dbSizeInUse`. It can
         count compacted pages until the next write.
     key_count, lease_count, watcher_count: the live keys, the leases and the watchers.
-        They are None if `heap_bytes` is.
+        The last two are None if `heap_bytes` is.
     revision_count: as on the node, but counted in the backend's file. It is None if
-        `heap_bytes` is, or if the file lagged behind a compaction or the last write.
+        the file lagged behind a compaction or the last write.
     alarms: the active alarms, such as "NOSPACE".
     """
 
@@ -99,7 +99,7 @@ class EtcdReading:
     is_coarse: bool
     stack_bytes: int
     in_use_bytes: int
-    key_count: int | None
+    key_count: int
     lease_count: int | None
     watcher_count: int | None
     revision_count: int | None
@@ -144,7 +144,7 @@ class MemoryComparison:
                 rows.append(("Alarm", *(",".join(r.alarms) or "none" for r in on_etcd)))
         else:
             estimates = _by_name([each.sizes.etcd for each in on_node], shown)
-            rows = [*_section("Memory, estimated (no etcd ran)", estimates)]
+            rows = [*_section("Memory, estimated (no etcd was measured)", estimates)]
         if on_node:
             rows += _node_rows(on_node, shown)
         if not on_etcd:

@@ -187,7 +187,7 @@ def compare_memory(
                 _run_on_etcd(experiment, binary, flags, measured)
     except BaseException as error:  # including Ctrl-C
         if measured.stages():
-            ending = f"The {type(error).__name__} above ended the experiment early."
+            ending = f"The run ended with the {type(error).__name__} above."
             table = measured.result(release, texts, ending)
             error.add_note(f"\nThe stages that had finished:\n\n{table}")
         raise

@@ -10,7 +10,7 @@ from miniet.client import ClientError
 from miniet.common.units import MIB
 from miniet.pb import rpc_pb2 as pb
 from tests.integration.node.test_compare_memory import binary_of
-from tests.integration.node.test_two_etcds import on_etcd, summary
+from tests.integration.node.test_two_etcds import on_etcd, second_of, summary
 
 pytestmark = pytest.mark.etcd
 each_release = pytest.mark.parametrize("release", ["3.4", "3.5", "3.6", "3.7"])
@@ -47,6 +47,18 @@ def test_node_and_etcd_count_the_same_revisions(release):
     assert "(toy node)" not in str(result)
 
 
+def test_keys_and_revisions_are_those_of_the_experiments_own_etcd():
+    def experiment(etcd):
+        etcd.put_all([(b"key", b"")] * 9)
+        # The second etcd can compact sooner, and lack a put that exceeded the quota.
+        second = second_of(etcd)
+        second.delete("key")
+        second.compact(second.revision())
+
+    [stage] = on_etcd(experiment).stages
+    assert (stage.etcd.key_count, stage.etcd.revision_count) == (1, 9)
+
+
 def test_revisions_are_unknown_while_the_file_lacks_a_write():
     def experiment(etcd):
         etcd.put("key")
@@ -76,12 +88,19 @@ def test_alarm_is_shown_until_it_is_disarmed(release):
         yield "empty"
         with pytest.raises(ClientError, match="space exceeded"):
             etcd.put("key", bytes(MIB))
+        etcd.compact(etcd.revision())
+        etcd.defragment()
+        etcd.restart()
+        for write in (lambda: etcd.put("key"), lambda: etcd.lease(60)):
+            with pytest.raises(ClientError, match="space exceeded"):
+                write()
         yield "full"
         member_id = etcd.status().header.member_id
         disarm = pb.AlarmRequest(
             action="DEACTIVATE", alarm="NOSPACE", memberID=member_id
         )
         etcd.call("Maintenance/Alarm", disarm, pb.AlarmResponse)
+        etcd.put("key")
         yield "disarmed"
 
     result = on_etcd(experiment, release, quota_backend_bytes=MIB)

@@ -54,9 +54,7 @@ def test_error_on_the_node_carries_the_table_of_the_finished_stages(error):
     assert re.search(
         r"in stage 3 .* toy node\n\n.*finished:\n\n.*wave 0  wave 1\n", text
     )
-    assert text.endswith(
-        f"The {type(error).__name__} above ended the experiment early.\n"
-    )
+    assert text.endswith(f"The run ended with the {type(error).__name__} above.\n")
 
 
 def test_error_in_the_first_stage_carries_no_table():

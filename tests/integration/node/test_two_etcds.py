@@ -474,7 +474,7 @@ def test_heap_is_reported_as_unknown_once_the_second_etcd_differs(disturb, reaso
     result = on_etcd(experiment)
     before, after = (stage.etcd for stage in result.stages)
     assert before.heap_bytes < MIB < after.sizes["RSS"]
-    assert after.heap_bytes is after.sizes.get("raft log") is after.key_count is None
+    assert after.heap_bytes is after.sizes.get("raft log") is after.lease_count is None
     assert re.search(r"raft log +0.0 +\?\n", str(result))
     assert re.fullmatch(rf"The rows with \? are unknown.* {reason}.*", summary(result))
 

@@ -158,7 +158,9 @@ def test_only_sizes_from_a_coarse_profile_are_marked():
 
 def test_without_etcd_the_estimate_replaces_its_rows():
     text = table(Stage("one", node(index=7)))
-    assert re.search(r"no etcd ran\)\n  raft log +0.0\n  keyIndex +7.0\nThe", text)
+    assert re.search(
+        r"no etcd was measured\)\n  raft log +0.0\n  keyIndex +7.0\nThe", text
+    )
 
 
 def test_readings_can_be_hashed_and_copied():
@@ -209,14 +211,15 @@ def test_only_a_count_on_which_the_sides_differ_gets_a_row_for_each():
 
 
 def test_unknown_counts_of_etcd_neither_hide_the_nodes_nor_add_empty_rows():
-    unknown = with_counts(etcd(), None, None, None, revision_count=None)
-    rows = count_rows(Stage("one", with_counts(node(), keys=5), unknown))
-    assert rows == ["live keys (etcd) ?", "live keys (toy node) 5"]
+    unknown = with_counts(etcd(), leases=None, watchers=None)
+    rows = count_rows(Stage("one", with_counts(node(), leases=5), unknown))
+    assert rows == ["leases (etcd) ?", "leases (toy node) 5"]
 
 
-def test_alarm_gets_a_row():
+def test_alarm_gets_a_row_and_a_note():
     full = replace(etcd(), alarms=("NOSPACE",))
     assert re.search(r"\nAlarm +none +NOSPACE$", table(*on_etcd(etcd(), full)))
+    assert explained(*on_etcd(full, etcd())) == ["NOSPACE", "WAL"]
 
 
 def test_stage_that_one_side_did_not_reach_has_blank_cells_there():
