@@ -105,8 +105,7 @@ def _put_each(
             # respond with an error.
             if error.code not in _NO_RESPONSE:
                 with suppress(ClientError):
-                    found = client.range(key, keys_only=True).kvs
-                    stored = f"{done + any(e.mod_revision > revision for e in found)}"
+                    stored = f"{done + (client.status().header.revision > revision)}"
             if len(keys) == 1 and stored != "1" and not lease:
                 raise
             text = f"stored {stored} of {counted(len(keys), 'put')} of {label}"

@@ -32,7 +32,8 @@ from miniet.tools.explore.sandbox import Sandbox, wait_until
 _HISTORY_MAX = 24
 _STEP_S_MAX = 20.0
 _FIRST_LESSON = next(iter(LESSONS))
-_OUTSIDE = "write by another client"
+_OUTSIDE = "request by another client"
+_OUTSIDE_READ = "read by another client"
 _REJECTED = "rejected request"
 
 
@@ -148,7 +149,7 @@ class Explorer:
         """Run a lesson up to a step on a new server. Nothing else erases data."""
         may_erase = fields.text("action") == "reset" or fields.text("erase") == "yes"
         if self._has_own_changes and not may_erase:
-            raise UnconfirmedError("Erase your keys and history to run the lesson?")
+            raise UnconfirmedError("Erase your own changes to run the lesson?")
         self._lesson_name, self._has_own_changes = name, False
         self.sandbox.reset(self._lesson.process_count)
         self._begin_history()
@@ -227,8 +228,8 @@ class Explorer:
             else:
                 self._record(_REJECTED, None)
             raise
-        self._has_own_changes |= fields.text("action") != "range"
         is_harmless = self._lesson.allows(fields.text("action"))
+        self._has_own_changes |= not is_harmless
         self._record(summary, self._history[-1].position if is_harmless else None)
 
     def _run(self, fields: Fields) -> str:
@@ -257,18 +258,22 @@ class Explorer:
     # ---- the history
 
     def _refresh(self, cause: str) -> None:
-        """Add a history row with the text `cause` if there are new client entries.
+        """Add a history row with the text `cause` if there are new requests.
 
-        Otherwise, update the newest row with the current state.
+        Without any, update the newest row with the current state. Reads keep the user's
+        place in the lesson.
         """
         scene, newest = Scene.of(self.sandbox), self._history[-1]
-        if not scene.has_requests_since(newest.scene):
+        text = _OUTSIDE_READ if cause == _OUTSIDE else cause
+        if scene.has_changes_since(newest.scene):
+            self._has_own_changes |= cause == _OUTSIDE
+            self._add(cause, None, scene)
+            if newest.text == cause and newest is not self._earlier:
+                del self._history[-2]
+        elif scene.has_reads_since(newest.scene) and newest.text != text:
+            self._add(text, newest.position, scene)
+        else:
             newest.scene = scene
-            return
-        self._has_own_changes |= cause == _OUTSIDE
-        self._add(cause, None, scene)
-        if newest.text == cause and newest is not self._earlier:
-            del self._history[-2]
 
     def _measure(self) -> None:
         newest, traced = self._history[-1], {}

@@ -32,6 +32,9 @@ class MemberView:
     etcd_files: dict[str, int] = field(default_factory=dict)
     """File sizes in bytes: the used part of the last WAL segment, and the simulated
     sizes of etcd's `db` file."""
+    range_count: int = 0
+    defragment_count: int = 0
+    """This and `range_count` count the requests since the member started."""
 
     @property
     def log(self) -> RaftLog:
@@ -136,4 +139,6 @@ class MemberViewer:
             received,
             rss.samples[-1].number,
             files,
+            statistics.store.range_total,
+            statistics.backend.defragment_count,
         )

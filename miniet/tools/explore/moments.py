@@ -49,14 +49,30 @@ class Scene:
             [dict(each) for each in sandbox.put_clients],
         )
 
-    def has_requests_since(self, earlier: Scene) -> bool:
-        """Return whether any log has a client's entry that is newer than `earlier`."""
+    def has_changes_since(self, earlier: Scene) -> bool:
+        """Return whether a client has added a raft entry, or defragmented a member."""
         known = max(each.log.last_index for each in earlier.members.values())
         return any(
             entry.index > known and entry.kind not in _OWN_ENTRIES
             for member in self.members.values()
             for entry in member.log.entries
+        ) or any(
+            now.defragment_count > then.defragment_count
+            for now, then in self._running_since(earlier)
         )
+
+    def has_reads_since(self, earlier: Scene) -> bool:
+        """Return whether a member has served a range request."""
+        pairs = self._running_since(earlier)
+        return any(now.range_count > then.range_count for now, then in pairs)
+
+    def _running_since(self, earlier: Scene) -> list[tuple[MemberView, MemberView]]:
+        """Return the present and the earlier view of each member that was running."""
+        return [
+            (self.members[name], then)
+            for name, then in earlier.members.items()
+            if then.state == "running"
+        ]
 
     def describe_members(self) -> list[dict[str, Any]]:
         """Return each member's log, role and progress as JSON values."""

@@ -303,6 +303,8 @@ def _survived(limit: int, needed: int, at_worst: int) -> str:
     about = f"about {rough_size(most)}"
     if not limit:
         also = ", also for a restart" if at_worst else ""
+        if at_worst > SPREAD * needed:  # far more than the graph shows
+            also = " for a restart just before a snapshot"
         return f"Without the reclaimable mapped pages, it needs {about}{also}."
     if at_worst > limit:
         return f"Not killed here, but a restart just before a snapshot needs {about}."

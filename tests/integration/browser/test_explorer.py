@@ -210,7 +210,7 @@ def test_slider_positions_are_saved_in_the_url_and_survive_a_reload(
     expect(page.locator("#settings pre")).to_contain_text("--snapshot-count=100 ")
     page.locator("#next").click()
     expect(page.locator("#controls")).to_be_hidden()
-    assert "?" not in page.url
+    assert page.url.endswith("?catch_up=100&limit_bytes=1GiB")
     page.go_back()
     expect(page.locator(".ceiling")).to_be_visible()
     expect(page).to_have_url(link)

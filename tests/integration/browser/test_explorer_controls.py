@@ -120,6 +120,7 @@ def test_page_does_not_ask_if_there_is_nothing_to_lose_or_on_reset(server, explo
     explorer.next()
     explorer.toggle_free_play()
     explorer.press("Range")
+    explorer.press("Watch")
     explorer.press("Put", size="too large")
     explorer.play("keyIndex")
     expect_place(explorer, "free/index")
@@ -176,6 +177,15 @@ def test_sliders_follow_the_url(server, explorer):
     expect_place(explorer, "settings")
     page.go_back()
     expect(command).to_contain_text("GOGC=25 etcd --snapshot-count")
+
+
+def test_sliders_keep_their_settings_while_they_are_hidden(server, explorer):
+    explorer.page.goto(f"{server.url}#raft-log/9")
+    explorer.slide("GOGC", "Home")
+    expect_place(explorer, "raft-log/9?gogc=25")
+    explorer.click(explorer.page.locator("#back"))
+    explorer.next()
+    expect(explorer.page.locator("#settings pre")).to_have_text("GOGC=25 etcd")
 
 
 def test_no_position_of_the_compaction_slider_prints_a_retention(server, explorer):

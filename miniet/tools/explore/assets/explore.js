@@ -39,8 +39,11 @@ function showProblem(source, { error }) {
   if (byId("problem").textContent !== text) byId("problem").textContent = text;
 }
 
-/** Send an action, and show its result. If it succeeds, switch to `mode`, if any. */
-function act(action, mode) {
+/**
+ * Send an action, and show its result. If it succeeds, switch to `mode`, if any.
+ * An action that `isFromUrl` adds no entry to the browser's history.
+ */
+function act(action, mode, { isFromUrl = false } = {}) {
   actionCount += 1;
   document.body.ariaBusy = true;
   lastRequest = lastRequest.then(async () => {
@@ -52,8 +55,8 @@ function act(action, mode) {
     if (!isDone) result = await call("state");
     actionCount -= 1;
     if (!result.error) {
+      if (!isFromUrl) writeUrl("pushState", result, isDone ? { mode } : {});
       // Several presses of the browser's Back must not rewrite the entries that they pass.
-      if (action.action !== "open" && action.row !== "") writeUrl("pushState", result, isDone ? { mode } : {});
       else if (!actionCount) writeUrl("replaceState", result);
       show(result);
       if (!result.traced) lastRequest = lastRequest.then(measure);
@@ -79,7 +82,7 @@ function switchMode(mode, method = "pushState") {
 
 function followUrl() {
   const { mode, action } = readUrl();
-  if (action) act(action);
+  if (action) act(action, mode, { isFromUrl: true });
   else switchMode(mode, "replaceState");
 }
 
@@ -427,7 +430,7 @@ byId("tune").onclick = () => switchMode(isTuning() ? "free" : "settings");
 
 // A click changes what these buttons do, so the second click of a double-click is ignored.
 for (const each of document.querySelectorAll(".masthead, #steps, #members")) {
-  each.addEventListener("click", (event) => event.detail > 1 && event.stopPropagation(), { capture: true });
+  each.addEventListener("click", (event) => event.detail === 2 && event.stopPropagation(), { capture: true });
 }
 
 // ---- the form

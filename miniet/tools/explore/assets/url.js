@@ -3,7 +3,9 @@
 //   #raft-log/3           mode "lesson": a step, with only the boxes that it has introduced
 //   #free/raft-log/3      mode "free": the same step, with all boxes and actions
 //   #experiment           mode "free", after the user's own changes
-//   #settings?puts=2000   mode "settings"; the query has the sliders that are not at their defaults
+//   #settings?puts=2000   mode "settings"
+//
+// In every mode, the query has the sliders that are not at their defaults.
 "use strict";
 
 /** Return the URL's `mode` and `query`, and the `action` that shows its step or experiment, if any. */
@@ -23,9 +25,7 @@ function readUrl() {
 function writeUrl(method, { lesson, position }, { mode = readUrl().mode, query = readUrl().query } = {}) {
   const step = `${mode === "free" ? "free/" : ""}${lesson}${position ? `/${position}` : ""}`;
   const path = mode === "settings" ? "settings" : position === null ? "experiment" : step;
-  const hasSliders =
-    mode === "settings" || (mode === "lesson" && report.lessons[lesson].steps[position - 1]?.focus === "controls");
-  const settings = hasSliders ? sliders.normalize(query) : "";
+  const settings = sliders.normalize(query);
   const hash = `#${path}${settings && `?${settings}`}`;
   if (hash !== location.hash) history[method](null, "", hash);
 }

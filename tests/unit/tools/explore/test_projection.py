@@ -77,6 +77,7 @@ def test_reclaiming_mapped_pages_at_the_memory_limit_avoids_an_oom_kill():
         (10_000, 25, 128, r"OOM-killed near put [\d,]+, but it is close"),
         (1_000, 100, 64, "OOM-killed at every restart, but it is close"),
         (1_000, 100, 0, "Without the reclaimable .* also for a restart"),
+        (10_000, 100, 0, "Without the .* for a restart just before a snapshot"),
     ],
 )
 def test_predicted_oom_kill_accounts_for_memory_needed_at_restart(

@@ -172,7 +172,20 @@ def test_write_by_another_client_ends_the_lesson(server, explorer):
     assert explorer.state()["position"] == 0
     explorer.sandbox.client.put("foo", "bar")
     assert "the lesson has ended" in send(server, {"action": "next"})[1]
-    assert explorer.state()["history"][-1]["text"] == "write by another client"
+    assert explorer.state()["history"][-1]["text"] == "request by another client"
+
+
+def test_other_clients_reads_and_defragmentation_get_their_own_rows(explorer):
+    before = explorer.act({"action": "next"})["history"]
+    for _ in range(2):
+        explorer.sandbox.client.get("foo")
+        state = explorer.state()
+    assert (state["position"], state["has_own_changes"]) == (1, False)
+    explorer.sandbox.client.defragment()
+    *earlier, read, defragment = explorer.state()["history"]
+    assert earlier == before
+    assert read["text"] == "read by another client"
+    assert defragment["text"] == "request by another client"
 
 
 def test_put_to_a_full_database_returns_an_error_that_names_the_quota(server, explorer):
