@@ -139,7 +139,7 @@ def note_texts(
             "memory."
         ),
         "NOSPACE": (
-            "A write would have exceeded the quota. etcd now rejects puts and lease "
+            "A write exceeded the quota. With this alarm, etcd rejects puts and lease "
             "grants, even after a compaction, a defragmentation or a restart, until "
             "you run `etcdctl alarm disarm`."
         ),

@@ -258,7 +258,7 @@ def _node_rows(readings: Sequence[NodeReading], shown: list[str]) -> Iterator[Ro
 def _count_rows(
     on_etcd: Sequence[EtcdReading], on_node: Sequence[NodeReading]
 ) -> list[Row]:
-    """Return the section of counts, without those that are always zero or unknown.
+    """Return the section of counts, without those that are always zero.
 
     A count on which the two sides differ gets a row for each side.
     """
@@ -269,7 +269,7 @@ def _count_rows(
             sides = {f"{name} (etcd)": of_etcd, f"{name} (toy node)": of_node}
         else:
             sides = {name: of_etcd or of_node}
-        if any((*of_etcd, *of_node)) or {0, None} <= {*of_etcd}:
+        if {*of_etcd, *of_node} != {0}:
             rows += (
                 (f"  {label}", *("?" if n is None else f"{n:,}" for n in counts))
                 for label, counts in sides.items()

@@ -210,8 +210,9 @@ def test_only_a_count_on_which_the_sides_differ_gets_a_row_for_each():
     ]
 
 
-def test_unknown_counts_of_etcd_neither_hide_the_nodes_nor_add_empty_rows():
-    unknown = with_counts(etcd(), leases=None, watchers=None)
+def test_unknown_count_gets_a_row_and_does_not_hide_the_nodes():
+    unknown = with_counts(etcd(), leases=None)
+    assert count_rows(*on_etcd(unknown)) == ["leases ?"]
     rows = count_rows(Stage("one", with_counts(node(), leases=5), unknown))
     assert rows == ["leases (etcd) ?", "leases (toy node) 5"]
 
