@@ -92,12 +92,6 @@ def note_texts(
     """
     flags = Settings.read(arguments, None, lambda _: None).values
     schedule = _auto_compaction(flags)
-    compaction = 'Compaction lowers "in use" (at the latest with the next write),'
-    if not schedule:
-        compaction = (
-            "Compaction, which is off by default (--auto-compaction-retention), lowers "
-            '"in use",'
-        )
     return ({_AUTO_COMPACTION: schedule} if schedule else {}) | {
         "raft log": _raft_log(release, rule),
         "keyIndex": _key_index(release),
@@ -133,11 +127,7 @@ def note_texts(
             "garbage collection. The RSS falls only later."
         ),
         MAPPED: _mapped_backend(release, flags),
-        "backend": (
-            f"Each put or delete adds a revision. {compaction} and writes reuse the "
-            'rest. Only a defragmentation shrinks the file to "in use", and it needs '
-            "memory."
-        ),
+        "backend": _backend(has_auto_compaction=bool(schedule)),
         "NOSPACE": (
             "A write exceeded the quota. With this alarm, etcd rejects puts and lease "
             "grants, even after a compaction, a defragmentation or a restart, until "
@@ -145,6 +135,19 @@ def note_texts(
         ),
         "WAL": _wal(flags),
     }
+
+
+def _backend(*, has_auto_compaction: bool) -> str:
+    compaction = 'Compaction lowers "in use" (at the latest with the next write)'
+    if not has_auto_compaction:
+        compaction = (
+            "Compaction, which is off by default (--auto-compaction-retention), lowers "
+            '"in use"'
+        )
+    return (
+        f"Each put or delete adds a revision. {compaction}, and writes reuse the rest. "
+        'Only a defragmentation shrinks the file to "in use", and it needs memory.'
+    )
 
 
 def _auto_compaction(flags: Mapping[str, str]) -> str:
