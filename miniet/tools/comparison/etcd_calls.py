@@ -21,7 +21,8 @@ from miniet.probe.metrics import Metrics
 from miniet.releases import BATCH_S
 
 COMMIT_WAIT_S = 3 * BATCH_S
-"""Long enough for etcd, with its default flags, to commit the writes so far."""
+"""Seconds to wait until etcd has committed earlier writes to the backend's file. By
+default, it commits every `BATCH_S`."""
 _POLL_S = 0.05
 _PAGE_TIMEOUT_S = 300
 _PROBE_ID = 1 << 40  # etcd numbers the experiment's watchers from 0

@@ -182,10 +182,14 @@ class EtcdMeter:
         )
 
     def _count_keys(self, heap: LiveHeap | None, revision: int) -> int:
-        """Return the number of live keys in the first etcd, which is at `revision`.
+        """Return the number of live keys in the etcd that runs the experiment.
 
-        Reading its metrics adds 0.5 MiB to its RSS, so use the second etcd's count if
-        that has had the same writes. It can lack those that exceeded the quota.
+        A request for that etcd's /metrics would add about 0.5 MiB to the RSS being
+        measured. So use the count in `heap`, from the mirror etcd, if both are at the
+        same revision. They are not if a put was stored despite a quota error.
+
+        Args:
+            revision: the current revision of the experiment's etcd.
         """
         if heap and heap.revision == revision:
             return heap.key_count

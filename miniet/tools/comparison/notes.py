@@ -84,7 +84,9 @@ def note_texts(
     arguments: Sequence[str],
     variables: Mapping[str, str],
 ) -> dict[str, str]:
-    """Return the note of each row. With the row's name, a note fits in three lines.
+    """Return the explanations to print below the table, by the name of their row.
+
+    Keep each text short: after its name, it must fit in three lines of 80 columns.
 
     Args:
         arguments: the flags on etcd's command line.

@@ -10,10 +10,13 @@ from miniet.tools.comparison.result import MAPPED, OTHER, Stage
 def heap_remarks(
     stages: Sequence[Stage], failure: str, *, has_collected_first: bool
 ) -> Iterator[str]:
-    """Yield a remark if the second etcd could not measure the heap.
+    """Yield a sentence on why the heap's rows are unknown, or have affected the RSS.
+
+    The heap is normally measured on a second etcd, which mirrors the experiment's.
 
     Args:
         failure: why the second etcd no longer matches the first.
+        has_collected_first: whether the heap was measured on the first instead.
     """
     last = next((stage.etcd for stage in reversed(stages) if stage.etcd), None)
     if last is None:

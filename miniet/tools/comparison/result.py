@@ -258,7 +258,7 @@ def _node_rows(readings: Sequence[NodeReading], shown: list[str]) -> Iterator[Ro
 def _count_rows(
     on_etcd: Sequence[EtcdReading], on_node: Sequence[NodeReading]
 ) -> list[Row]:
-    """Return the section of counts, without those that are always zero.
+    """Return the table's "Counts" section; omit a count that is 0 in every stage.
 
     A count on which the two sides differ gets a row for each side.
     """

@@ -100,16 +100,19 @@ def _put_each(
         try:
             revision = client.put(key, value, lease=lease)
         except ClientError as error:
-            stored = f"at least {done}"
             # Like etcd, the server can store the put that exceeds the quota, and still
-            # respond with an error.
+            # respond with an error. Without a response, the outcome is unknown.
+            is_stored = None
             if error.code not in _NO_RESPONSE:
                 with suppress(ClientError):
-                    stored = f"{done + (client.status().header.revision > revision)}"
-            if len(keys) == 1 and stored != "1" and not lease:
+                    is_stored = client.status().header.revision > revision
+            if len(keys) == 1 and not (is_stored or lease):
                 raise
+            stored = f"at least {done}" if is_stored is None else done + is_stored
             text = f"stored {stored} of {counted(len(keys), 'put')} of {label}"
-            raise _failure(error, "granted a lease, " * bool(lease) + text) from error
+            if lease:
+                text = f"granted a lease, {text}"
+            raise _failure(error, text) from error
 
 
 def _step(sandbox: Sandbox, fields: Fields) -> str:

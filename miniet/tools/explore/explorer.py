@@ -146,7 +146,11 @@ class Explorer:
             self._choose_lesson(fields)
 
     def _begin_lesson(self, name: str, position: int, fields: Fields) -> None:
-        """Run a lesson up to a step on a new server. Nothing else erases data."""
+        """Replace the server with an empty one, and run `position` steps of a lesson.
+
+        This is the only method that erases the server's data. If the user has changed
+        that data, it raises `UnconfirmedError` unless `fields` has the user's consent.
+        """
         may_erase = fields.text("action") == "reset" or fields.text("erase") == "yes"
         if self._has_own_changes and not may_erase:
             raise UnconfirmedError("Erase your own changes to run the lesson?")
@@ -181,7 +185,11 @@ class Explorer:
         self._view_step(position - 1)
 
     def _view_step(self, position: int) -> None:
-        """Show a step that has run, including the user's reads if it is the newest."""
+        """Show the state after a lesson step that has already run.
+
+        Read-only actions, such as Watch, add history rows without leaving the step. If
+        the newest row still belongs to this step, show that row, so that they appear.
+        """
         newest = self._history[-1]
         self._view(newest if newest.position == position else self._steps[position])
 

@@ -33,8 +33,9 @@ class MemberView:
     """File sizes in bytes: the used part of the last WAL segment, and the simulated
     sizes of etcd's `db` file."""
     range_count: int = 0
+    """The range requests that the member has served since it started."""
     defragment_count: int = 0
-    """This and `range_count` count the requests since the member started."""
+    """The defragmentations since the member started."""
 
     @property
     def log(self) -> RaftLog:

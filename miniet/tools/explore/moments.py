@@ -50,7 +50,11 @@ class Scene:
         )
 
     def has_changes_since(self, earlier: Scene) -> bool:
-        """Return whether a client has added a raft entry, or defragmented a member."""
+        """Return whether any client has changed a member since the scene `earlier`.
+
+        A change is a request that adds a raft entry, such as a put, or a
+        defragmentation, which adds none.
+        """
         known = max(each.log.last_index for each in earlier.members.values())
         return any(
             entry.index > known and entry.kind not in _OWN_ENTRIES
@@ -62,7 +66,7 @@ class Scene:
         )
 
     def has_reads_since(self, earlier: Scene) -> bool:
-        """Return whether a member has served a range request."""
+        """Return whether any member has served a range request since `earlier`."""
         pairs = self._running_since(earlier)
         return any(now.range_count > then.range_count for now, then in pairs)
 

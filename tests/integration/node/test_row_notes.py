@@ -133,7 +133,7 @@ def test_leases_stay_without_keys_and_leave_emptied_tables(release):
 def test_election_renews_a_lease(release):
     with miniet.Cluster(3, command=str(binary_of(release))) as cluster:
         lease = cluster.leader.client().lease(600)
-        time.sleep(5)
+        time.sleep(5)  # a real etcd's clock cannot be moved
         assert cluster.leader.client().ttl(lease) <= 595
         cluster.leader.stop()
         assert cluster.leader.client().ttl(lease) >= 598
