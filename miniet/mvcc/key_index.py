@@ -245,7 +245,9 @@ class KeyIndex:
         return any(revision in each for each in self.generations())
 
     def __getitem__(self, position: int | slice) -> Any:
-        return list(self)[position]
+        """Cost: O(generations), however many revisions they have."""
+        generations = *(self.closed or ()), self._newest()
+        return packed.select([each.revisions for each in generations], position)
 
     def __repr__(self) -> str:
         closed = self.closed or []
@@ -311,7 +313,7 @@ class Generation:
         return any(revision in (pair, pair[0]) for pair in self.pairs())
 
     def __getitem__(self, position: int | slice) -> Any:
-        return self.pairs()[position]
+        return packed.select([self.revisions], position)
 
     def __repr__(self) -> str:
         return (

@@ -8,6 +8,7 @@ them without encoding.
 import struct
 from bisect import bisect_right
 from collections.abc import Iterator
+from itertools import accumulate
 from typing import Final
 
 from miniet.errors import InvariantError
@@ -89,6 +90,26 @@ def count_up_to(revisions: Revisions, at: int) -> int:
 def item(revisions: Revisions, position: int) -> tuple[int, int]:
     """Return the revision at a position as (main, sub)."""
     return read(revisions, position * REVISION_BYTES)
+
+
+def select(
+    parts: list[Revisions], wanted: int | slice
+) -> tuple[int, int] | list[tuple[int, int]]:
+    """Index or slice `parts` as one list, unpacking only the wanted revisions."""
+    starts = [0, *accumulate(map(len, parts))]
+    offsets = range(0, starts[-1], REVISION_BYTES)
+
+    def at(offset: int) -> tuple[int, int]:
+        part = bisect_right(starts, offset) - 1
+        return read(parts[part], offset - starts[part])
+
+    if isinstance(wanted, slice):
+        return [at(offset) for offset in offsets[wanted]]
+    try:
+        return at(offsets[wanted])
+    except IndexError:
+        message = f"no position {wanted} among {len(offsets)} revisions"
+        raise IndexError(message) from None
 
 
 def unpack(revisions: Revisions) -> list[tuple[int, int]]:

@@ -70,7 +70,7 @@ class MemoryStorage:
     def __getitem__(self, position: slice) -> list[Entry]: ...
     def __getitem__(self, position: int | slice) -> Entry | list[Entry]:
         if not isinstance(position, int):
-            return self._entries[1:][position]
+            return [self._entries[n] for n in range(1, len(self._entries))[position]]
         if not -len(self) <= position < len(self):
             raise IndexError(f"no position {position} among {len(self)} entries")
         return self._entries[1 + position % len(self)]

@@ -53,6 +53,9 @@ class WatchRegistry(ABC):
         self._places = WatcherPlaces(rng, self._undelivered)
         self._costs = StepCosts(self._places, self._undelivered)
         self._ticks = TickSchedule()
+        # Filled only by `[]` and `in`, and dropped when a watcher is added or removed.
+        self._listed: list[Watcher] | None = None
+        self._first_by_key: dict[bytes, Watcher] | None = None
 
     def __repr__(self) -> str:
         return (
@@ -69,7 +72,7 @@ class WatchRegistry(ABC):
 
     def __contains__(self, wanted: Watcher | str | bytes) -> bool:
         if isinstance(wanted, Watcher):
-            return wanted in list(self)
+            return wanted in self._list()
         return self._watcher_of(wanted) is not None
 
     @overload
@@ -78,7 +81,7 @@ class WatchRegistry(ABC):
     def __getitem__(self, wanted: slice) -> list[Watcher]: ...
     def __getitem__(self, wanted: int | slice | str | bytes) -> Watcher | list[Watcher]:
         if isinstance(wanted, int | slice):
-            return list(self)[wanted]
+            return self._list()[wanted]
         found = self._watcher_of(wanted)
         if found is None:
             raise KeyError(wanted)
@@ -86,7 +89,17 @@ class WatchRegistry(ABC):
 
     def _watcher_of(self, key: str | bytes) -> Watcher | None:
         start = to_bytes(key) or b"\x00"  # the empty prefix, as a `Watcher` has it
-        return next((each for each in self if each.key == start), None)
+        if self._first_by_key is None:
+            self._first_by_key = {each.key: each for each in reversed(list(self))}
+        return self._first_by_key.get(start)
+
+    def _list(self) -> list[Watcher]:
+        if self._listed is None:
+            self._listed = list(self)
+        return self._listed
+
+    def _drop_lookups(self) -> None:
+        self._listed = self._first_by_key = None
 
     @property
     def current_revision(self) -> int:

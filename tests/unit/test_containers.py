@@ -1,14 +1,18 @@
 """`len`, iteration, `in` and `[]` on the five structures."""
 
+import tracemalloc
 from random import Random
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from miniet.backend import Backend, BackendClosedError
 from miniet.clock import ManualClock
 from miniet.common.compiled import is_compiled
 from miniet.lease import Lessor
 from miniet.mvcc import KeyValue, Store
+from miniet.mvcc.key_index import KeyIndex
 from miniet.raft import Entry, MemoryStorage
 from miniet.watch import WatchableStore, WatchCreate
 from tests.support.stores import ETCD_3_6, compact, delete, put
@@ -151,3 +155,51 @@ def test_watchable_store_behaves_like_a_list_of_watchers_with_lookup_by_key(stor
     assert [each in watchers for each in ("a", "c", everything)] == [True, False, False]
     with pytest.raises(KeyError):
         watchers["c"]
+
+
+def test_watcher_lookups_follow_new_and_canceled_watchers(store):
+    watchers = WatchableStore(store, ManualClock(), Random(0), ETCD_3_6)
+    first, second = (watchers.new_stream(lambda: None) for _ in range(2))
+    second.create(WatchCreate(b"a"))
+    assert watchers[0] is watchers["a"] is second.watcher(0)
+    first.create(WatchCreate(b"a"))
+    assert watchers[0] is watchers["a"] is first.watcher(0)
+    first.cancel(0)
+    assert watchers[0] is watchers["a"] is second.watcher(0)
+
+
+@given(
+    changes=st.lists(st.booleans(), min_size=1, max_size=12),
+    wanted=st.integers(-15, 15) | st.slices(15),
+)
+def test_key_index_is_indexed_and_sliced_as_a_list_is(changes, wanted):
+    history = KeyIndex(b"key", 1, 0, 1, 1)
+    for main, deletes in enumerate(changes, 2):
+        (history.tombstone if deletes and history.revisions else history.put)(main, 0)
+    for view in (history, *history.generations()):
+        if isinstance(wanted, slice) or -len(view) <= wanted < len(view):
+            assert view[wanted] == list(view)[wanted]
+        else:
+            with pytest.raises(IndexError, match=f"among {len(view)} revisions"):
+                view[wanted]
+
+
+def test_indexing_does_not_copy_the_structure(store):
+    count = 5000
+    history, log = KeyIndex(b"key", 1, 0, 1, 1), MemoryStorage()
+    watchers = WatchableStore(store, ManualClock(), Random(0), ETCD_3_6)
+    stream = watchers.new_stream(lambda: None)
+    for number in range(1, count):
+        history.put(1 + number, 0)
+        log.append([Entry(term=1, index=number)])
+        stream.create(WatchCreate(b"%d" % number))
+    views = log, history, history.generations()[0], watchers
+    lookups = [(view, each) for view in views for each in (7, -7, slice(7, 9))]
+    for view, wanted in [*lookups, (watchers, "4000")]:
+        view[wanted]
+        tracemalloc.start()
+        try:
+            view[wanted]
+            assert tracemalloc.get_traced_memory()[1] < count, (view, wanted)
+        finally:
+            tracemalloc.stop()
