@@ -1,6 +1,5 @@
 """`WatchStream`: a watch call with any number of watchers."""
 
-import threading
 from collections import deque
 from collections.abc import Callable, Iterable
 from queue import Queue
@@ -11,6 +10,7 @@ import grpc
 from miniet.client.calls import Event, event_of
 from miniet.client.channel import Closer
 from miniet.client.errors import ClientError, CompactedError
+from miniet.client.watchdog import Watchdog
 from miniet.pb import rpc_pb2
 
 
@@ -55,6 +55,7 @@ class WatchStream:
         self._requests = requests
         self._error_of = error_of
         self._timeout_s = timeout_s
+        self._watchdog: Watchdog | None = None  # started by the first `next`
         self._events: deque[Event] = deque()
         self.watcher_count = requests.qsize()
         self._closer = closer or Closer()
@@ -96,27 +97,17 @@ class WatchStream:
         self._events.extend(map(event_of, response.events))
 
     def _receive_in_time(self) -> rpc_pb2.WatchResponse:
-        # gRPC has deadlines only for whole calls, so use a timer to limit the wait for
-        # one response.
-        timed_out = threading.Event()
-
-        def give_up() -> None:
-            timed_out.set()
-            self.cancel()
-
-        timer = threading.Timer(self._timeout_s, give_up)
-        timer.daemon = True  # Ctrl-C can skip its cancellation
-        timer.start()
+        self._watchdog = self._watchdog or Watchdog(self._call, self._timeout_s)
         try:
+            self._watchdog.begin_wait(self._call)
             return self.receive()
         except ClientError:
-            if not timed_out.is_set():
+            if not self._watchdog.has_fired:
                 raise
             message = f"no watch event arrived within {self._timeout_s:g} s"
             raise ClientError(message, "DEADLINE_EXCEEDED") from None
         finally:
-            timer.cancel()
-            timer.join()
+            self._watchdog.end_wait()
 
     def wait_created(self) -> None:
         """Read responses until the server has created every watcher.

@@ -5,7 +5,7 @@ def to_bytes(text: str | bytes) -> bytes:
     """Encode text as UTF-8; return bytes unchanged."""
     if isinstance(text, str):
         return text.encode(errors="surrogateescape")
-    if not isinstance(text, bytes | bytearray | memoryview):
+    if not isinstance(text, (bytes, bytearray, memoryview)):
         raise TypeError(f"keys and values must be str or bytes, not {text!r:.80}")
     return bytes(text)
 

@@ -1,4 +1,4 @@
-"""The sending side of a `WatchStream` stays open exactly as long as the stream."""
+"""A `WatchStream`'s sending side and threads last exactly as long as the stream."""
 
 import subprocess
 import threading
@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import pytest
 
-from miniet.client import ClientError, EtcdClient
+from miniet.client import ClientError, EtcdClient, watchdog
 from miniet.embedded.cluster.ports import free_ports
 from tests.support.binaries import find_binary
 from tests.support.served import wait_until
@@ -39,6 +39,8 @@ def test_ended_watch_leaves_no_thread(etcd, ending):
     before = {*threading.enumerate()}
     with EtcdClient(etcd.endpoint) as client:
         streams = [client.watch("a")]
+        client.put("a")
+        next(streams[0])
         {
             "cancel": lambda: streams[0].cancel(),
             "close": client.close,
@@ -46,3 +48,39 @@ def test_ended_watch_leaves_no_thread(etcd, ending):
             "forget": streams.clear,
         }[ending]()
         wait_until(lambda: {*threading.enumerate()} <= before, "its threads end")
+
+
+def test_reading_more_events_starts_no_more_threads(etcd, monkeypatch):
+    client = etcd.client()
+    with client.watch("a") as events:
+        revisions = [client.put("a") for _ in range(5)]
+        assert next(events).revision == revisions[0]
+        monkeypatch.setattr(threading.Thread, "start", None)
+        assert [next(events).revision for _ in range(4)] == revisions[1:]
+
+
+class Call:
+    is_cancelled = False
+
+    def add_callback(self, callback):
+        return False  # starts no thread, so that the test decides when to check
+
+    def cancel(self):
+        self.is_cancelled = True
+
+
+def test_timeout_applies_to_each_wait_and_not_to_the_time_between(monkeypatch):
+    call, now_s = Call(), 0
+    monkeypatch.setattr(watchdog, "monotonic", lambda: now_s)
+    dog = watchdog.Watchdog(call, timeout_s=30)
+    dog.begin_wait(call)
+    dog.end_wait()
+    now_s = 100
+    assert (dog._check(), call.is_cancelled) == (30, False)
+    dog.begin_wait(call)
+    now_s = 120
+    assert (dog._check(), call.is_cancelled) == (10, False)
+    now_s = 130
+    dog._check()
+    assert call.is_cancelled
+    assert dog.has_fired

@@ -1,0 +1,51 @@
+"""`Watchdog`: limits the wait for each response of a streaming call.
+
+gRPC has deadlines only for whole calls.
+"""
+
+import threading
+from typing import Any
+
+from miniet.clock import monotonic
+
+
+class Watchdog:
+    """Cancels a call when one wait for a response takes longer than `timeout_s`.
+
+    One thread serves all waits, because starting a thread takes longer than receiving a
+    response. The thread ends with the call.
+
+    has_fired: whether the call was cancelled for that reason.
+    """
+
+    def __init__(self, call: Any, timeout_s: float) -> None:
+        self.has_fired = False
+        self._timeout_s = timeout_s
+        # The call and the deadline, during a wait. At other times this object must not
+        # refer to the call, because grpcio cancels a call that nobody refers to.
+        self._wait: tuple[Any, float] | None = None
+        ended = threading.Event()
+        if call.add_callback(ended.set):
+            threading.Thread(target=self._run, args=(ended,), daemon=True).start()
+
+    def begin_wait(self, call: Any) -> None:
+        """Cancel `call` after the timeout, unless `end_wait` comes first."""
+        self._wait = call, monotonic() + self._timeout_s
+
+    def end_wait(self) -> None:
+        """Withdraw the deadline of `begin_wait`."""
+        self._wait = None
+
+    def _run(self, ended: threading.Event) -> None:
+        while not ended.wait(self._check()):
+            pass
+
+    def _check(self) -> float:
+        """Cancel the call if it is late; return the seconds until the next check."""
+        if wait := self._wait:
+            call, deadline_s = wait
+            if (left_s := deadline_s - monotonic()) > 0:
+                return left_s
+            self.has_fired = True
+            call.cancel()
+        return self._timeout_s
