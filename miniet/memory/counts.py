@@ -114,7 +114,7 @@ class Counts:
     """Elements of the expiry heap."""
 
     connection_count: int = _count("")
-    """Client connections, as the operating system counts them."""
+    """Open client connections."""
     stream_count: int = _count("watch.stream_count")
     """Open watch streams."""
     watcher_count: int = _count("watch.open_count")

@@ -340,7 +340,6 @@ class MemberServer:
             from miniet.server.cluster import find_cluster
 
             joined = await find_cluster(config, self._certificate_directory())
-        self._ports = [each.port for each in listening]
         await self._start_member(joined, is_new=is_new)
         # Register the ports' cleanup a second time. Cleanups run in reverse order, so
         # open calls then end while the member can still respond.
@@ -497,7 +496,7 @@ class MemberServer:
                 self._switch,
                 self._baseline,
                 path=self._member.backend.path,
-                ports=self._ports,
+                clients=self._grpc.clients,
                 is_durable=self._member.temporary_directory is None,
             )
         return self._memory

@@ -3,7 +3,7 @@
 import asyncio
 import os
 import tracemalloc
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from importlib import import_module
@@ -18,7 +18,7 @@ from miniet.memory.bookkeeping.unread_events import kept_steps, unread_batches
 from miniet.memory.capture import Capture, Past
 from miniet.memory.counts import Counts
 from miniet.memory.estimate import estimated_bytes
-from miniet.memory.process import ProcessMemory, connection_count, reset_peak
+from miniet.memory.process import ProcessMemory, reset_peak
 from miniet.memory.traced import Traced
 from miniet.memory.tracing import TracingError
 from miniet.server.member.allocator import trim
@@ -28,6 +28,7 @@ from miniet.server.rpc.rpc_errors import CallError, Code
 from miniet.server.rpc.statistics import ServerStatistics
 from miniet.server.rpc.workers import in_thread
 from miniet.server.settings.config import FIELD_OF_FLAG, Config
+from miniet.server.transport.clients import Clients
 
 FRAME_COUNT_MAX = 100
 """Most stack frames per traced block that a client may request; each slows tracing."""
@@ -112,7 +113,7 @@ class MemoryReader:
         config: the settings of the server.
         baseline: resolves to the process's memory before the first request.
         path: the backend's file.
-        ports: the ports that clients connect to.
+        clients: the connections of the client port.
         is_durable: False if the server is memory-only.
     """
 
@@ -125,7 +126,7 @@ class MemoryReader:
         baseline: asyncio.Future[ProcessMemory | None],
         *,
         path: os.PathLike[str],
-        ports: Collection[int],
+        clients: Clients,
         is_durable: bool,
     ) -> None:
         self._release = config.emulate
@@ -134,7 +135,7 @@ class MemoryReader:
         self._driver = driver
         self._switch = switch
         self._path = path
-        self._ports = ports
+        self._clients = clients
         # One capture at a time, because two concurrent forked children would only be
         # slower.
         self._reading = asyncio.Lock()
@@ -165,9 +166,8 @@ class MemoryReader:
         apart = partial(tracing.read_traced_apart, with_snapshot=with_snapshot)
         async with self._reading:
             past = await self.past()
-            statistics = self._member.statistics()
-            time_s = time()
-            process, connections, traced = await in_thread(
+            counts, time_s = self._counts(), time()
+            process, traced = await in_thread(
                 partial(self._read, new_peak, read_traced or apart)
             )
             if traced is not None:
@@ -182,8 +182,7 @@ class MemoryReader:
             product=f"miniet {MINIET_VERSION}",
             profile=self._release,
             flags=self._flags,
-            counts=Counts.of(statistics, connection_count=connections or 0),
-            unseen=("connection_count",) if connections is None else (),
+            counts=counts,
             process=process,
             baseline=baseline,
             traced=traced,
@@ -230,11 +229,7 @@ class MemoryReader:
                 f"miniet: frame_count is {frame_count}; the limit is {FRAME_COUNT_MAX}",
             )
         async with self._reading:
-            count = partial(connection_count, self._ports)
-            connections = await in_thread(count) if on else 0
-            statistics = self._member.statistics()
-            counts = Counts.of(statistics, connection_count=connections or 0)
-            held = estimated_bytes(counts)
+            held = estimated_bytes(self._counts())
             work = partial(self._switch.set, on, frame_count, self._path, held, holder)
             try:
                 await in_thread(work)
@@ -244,11 +239,10 @@ class MemoryReader:
 
     async def gauges(self) -> MemoryGauges:
         """Read the cheap metrics; traced memory comes from the last capture."""
-        process, connections = await in_thread(self._look)
-        counts = Counts.of(self._member.statistics(), connection_count=connections or 0)
+        process = await in_thread(partial(read_memory, self._path))
         is_tracing = tracing.is_tracing()
         return MemoryGauges(
-            counts,
+            self._counts(),
             process.mapped_bytes if process else None,
             is_tracing,
             self._traced if is_tracing else None,
@@ -282,17 +276,18 @@ class MemoryReader:
             backlog.size_bytes - held.held_event_bytes,
         )
 
-    def _look(self) -> tuple[ProcessMemory | None, int | None]:
-        return read_memory(self._path), connection_count(self._ports)
+    def _counts(self) -> Counts:
+        statistics = self._member.statistics()
+        return Counts.of(statistics, connection_count=self._clients.count)
 
     def _read(
         self, new_peak: bool, read_traced: Callable[[], Traced]
-    ) -> tuple[ProcessMemory | None, int | None, Traced | None]:
+    ) -> tuple[ProcessMemory | None, Traced | None]:
         # Read the peak first, so that the capture's own allocations do not raise it.
         _, peak_bytes = tracemalloc.get_traced_memory()
         # Return freed memory to the kernel first, so that RSS does not include it.
         trim()
-        process, connections = self._look()
+        process = read_memory(self._path)
         try:
             traced = None
             if tracing.is_tracing():
@@ -306,4 +301,4 @@ class MemoryReader:
         if new_peak:
             reset_peak()
             tracemalloc.reset_peak()
-        return process, connections, traced
+        return process, traced

@@ -174,6 +174,7 @@ def test_unix_socket_serves_grpc_and_http(tmp_path: Path) -> None:
         with ApiClient(server.endpoint) as client:
             client.put(b"k", b"v")
             assert client.get(b"k") == b"v"
+            assert server.capture().counts.connection_count == 1
         with socket.socket(socket.AF_UNIX) as browser:
             browser.connect(str(path))
             browser.sendall(b"GET /health HTTP/1.1\r\nHost: x\r\n\r\n")
