@@ -37,6 +37,7 @@ _RECORDED = (
     "held_event_bytes",
     "calls_in_flight",
 )
+_WRITES = PutRequest, DeleteRangeRequest, TxnRequest
 _WATCHERS_MAX = 1000
 _WATCHERS_STEP = 1.25
 """The watchers are sampled again when their number has grown by this factor."""
@@ -86,7 +87,7 @@ class Activity:
         """Count a request that is about to be applied."""
         self._stored.confirm()
         self._begin_change()
-        if isinstance(request, PutRequest | DeleteRangeRequest | TxnRequest):
+        if isinstance(request, _WRITES):
             self._logged.begin_entry(self._engine.applied_index + 1)
             self._count_writes(request)
         else:

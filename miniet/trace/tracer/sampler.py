@@ -98,7 +98,8 @@ class Sampler:
         self._server, self._start, self._older = server, start, untraced_bytes(start)
         self._thread, self._sampling = get_ident(), Lock()
         self._began_s, self._began_cpu_s = monotonic(), thread_time()
-        self._paused_s = self._spent_s = self._mapped_due_s = 0.0
+        self._paused_s = self._spent_s = 0.0
+        self._mapped_due_s = self._began_s + TICK_S  # `start` has a fresh reading
         self._mapped_bytes = start.process.mapped_bytes if start.process else None
         self._events = server.events
         # Names of the server events that were sampled since the last periodic sample.

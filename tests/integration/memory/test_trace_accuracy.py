@@ -444,6 +444,37 @@ def test_trace_does_not_count_collectable_garbage():
     assert totals[0] == pytest.approx(totals[1], rel=0.1)
 
 
+GARBAGE_BEFORE_A_TRACE = """
+import gc, weakref, miniet
+
+class Cycle:
+    pass
+
+def survives(*, is_frozen=False):
+    cycle = Cycle()
+    cycle.itself, garbage = cycle, weakref.ref(cycle)
+    if is_frozen:
+        gc.freeze()
+    del cycle
+    with etcd.trace_memory():
+        inside = garbage() is not None
+    return inside, garbage() is not None
+
+gc.disable()
+with miniet.Server() as etcd:
+    assert survives() == (True, False)
+    with etcd.trace_memory():
+        assert survives() == (False, False)
+    assert survives(is_frozen=True) == (True, True)
+"""
+
+
+@pytest.mark.extended
+def test_start_of_a_trace_collects_only_garbage_that_may_be_traced():
+    """This needs a process of its own, because the test suite has frozen objects."""
+    subprocess.run([sys.executable, "-c", GARBAGE_BEFORE_A_TRACE], check=True)
+
+
 @pytest.mark.extended
 @pytest.mark.parametrize("is_shared", [False, True], ids=["two servers", "one server"])
 def test_trace_continues_after_an_earlier_overlapping_trace_ends(is_shared):
