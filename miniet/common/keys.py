@@ -29,7 +29,9 @@ def key_text(key: bytes, bytes_max: int = 256) -> str:
     text = key.decode(errors="surrogateescape").replace("\\", "\\\\")
     if text.isprintable():
         return text
-    return "".join(
-        char if char.isprintable() else "".join(f"\\x{b:02x}" for b in to_bytes(char))
-        for char in text
-    )
+    escapes = {
+        ord(char): "".join(f"\\x{byte:02x}" for byte in to_bytes(char))
+        for char in set(text)
+        if not char.isprintable()
+    }
+    return text.translate(escapes)

@@ -13,12 +13,13 @@ from miniet.testing.api import Compare, Put, Range, Txn
 from miniet.testing.counterexample import counterexample_text
 from miniet.testing.etcdctl import commands
 
-RANDOM = Random(0).randbytes(200_000)
-REPEATED = {"letter": b"x" * 200_000, "zero": bytes(200_000), "backslash": b"\\" * 9999}
+SIZE = 132_000  # too large for one argument of a command
+RANDOM = Random(0).randbytes(SIZE)
+REPEATED = {"letter": b"x" * SIZE, "zero": bytes(SIZE), "backslash": b"\\" * 9999}
 OTHER = {
     "binary": RANDOM,
-    "plain": RANDOM.hex().encode(),
-    "document": b", ".join(b'"key%d": "# value"' % n for n in range(9000)),
+    "plain": RANDOM.hex().encode()[:SIZE],
+    "document": b", ".join(b'"key%d": "# value"' % n for n in range(6100)),
 }
 
 
