@@ -29,6 +29,7 @@ PIP_ENVIRONMENT := PIP_COMPILE=0 PIP_QUIET=1 PIP_DISABLE_PIP_VERSION_CHECK=1 \
 PIP := $(PIP_ENVIRONMENT) $(BIN)/python -m pip install
 VENV := .venv/.python-3.15
 RUNNABLE := .venv/.runnable
+TESTABLE := .venv/.testable
 INSTALLED := .venv/.installed
 
 # tests/support/workers.py counts the available CPUs and memory.
@@ -54,7 +55,7 @@ demo: $(RUNNABLE)
 
 # The linters run beside pytest. If they pass, the output ends with its summary.
 # They are part of a pipeline, because a background job would ignore Ctrl-C.
-test: $(INSTALLED)
+test: $(TESTABLE)
 	@echo "running ruff and mypy beside the tests; any errors follow at the end"
 	@log=$$(mktemp) || exit; trap 'rm -f "$$log"' EXIT; trap 'exit 130' INT; exec 3<&0; \
 	{ ($(LINT)) >"$$log" 2>&1 && rm "$$log"; } | \
@@ -62,10 +63,10 @@ test: $(INSTALLED)
 	if [ -e "$$log" ]; then cat "$$log"; status=1; fi; \
 	exit $$status
 
-test-all: test
+test-all: $(INSTALLED) test
 	@$(BIN)/$(PYTEST) -m '(extended or etcd) and not slow' $(PYTEST_ARGS)
 
-lint: $(INSTALLED)
+lint: $(TESTABLE)
 	@$(LINT)
 
 bench: $(COMPILED)
@@ -96,10 +97,15 @@ $(RUNNABLE): pyproject.toml | $(VENV)
 	@$(PIP) --editable '.[examples]'
 	@touch $@
 
-$(INSTALLED): pyproject.toml | $(VENV)
-	@echo "installing miniet and the development tools into .venv"
-	@$(PIP) --editable '.[examples,dev]'
-	@touch $(RUNNABLE) $@
+$(TESTABLE): $(RUNNABLE)
+	@echo "installing the test tools into .venv"
+	@$(PIP) --group test
+	@touch $@
+
+$(INSTALLED): $(RUNNABLE)
+	@echo "installing the development tools into .venv"
+	@$(PIP) --group dev
+	@touch $(TESTABLE) $@
 
 clean:
 	rm -rf .venv .venv-compiled demo soak build dist *.egg-info .mypy_cache .pytest_cache .ruff_cache .hypothesis

@@ -22,7 +22,7 @@ def start_make(directory, **scripts):
     previous = signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         return subprocess.Popen(
-            ["make", "test", f"BIN={directory}", "INSTALLED="],
+            ["make", "test", f"BIN={directory}", "TESTABLE="],
             cwd=ROOT,
             env={"PATH": os.environ["PATH"]},
             stdout=subprocess.PIPE,
