@@ -56,11 +56,12 @@ def test_server_and_its_inspection_give_the_figures_of_the_node(seed):
     with miniet.ToyNode() as node:
         play(node)
         expected = in_etcd(node)
+        reference = loads.reference_after_restart(node, "3.6", play)
     with miniet.Server() as server:
         play(calls_of(server))
         sizes, inspection = in_etcd(server), server.inspect()
         predicted = predict_capture(server.capture()).components
-    assert sizes["keyIndex"] == expected["keyIndex"] == loads.reference("3.6", play)
+    assert sizes["keyIndex"] == expected["keyIndex"] == reference
     # The server's log also has the entries of its startups.
     assert sizes["raft log"] == pytest.approx(expected["raft log"], abs=5 * KIB)
     assert inspection.index.size.etcd_bytes == sizes["keyIndex"]
@@ -86,7 +87,8 @@ def test_writes_between_the_steps_of_a_compaction_are_counted():
         client = server.client()
         play(SimpleNamespace(txn=client.txn, compact=client.compact))
         client.compact(client.revision(), physical=True)
-        assert in_etcd(server)["keyIndex"] == loads.reference("3.6", play_and_compact)
+        _, reference = loads.estimate_and_reference("3.6", play_and_compact)
+        assert in_etcd(server)["keyIndex"] == reference
 
 
 @pytest.mark.parametrize("kind", ["node", "memory-only", "durable"])

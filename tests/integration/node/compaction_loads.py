@@ -115,14 +115,21 @@ def estimate(release, player):
         return estimate_of(node)
 
 
-def reference(release, player):
-    """Return the estimate without compacted data, plus the exact size of that data."""
-    exact = ExactIndex(release)
-    player(exact)
+def estimate_and_reference(release, player):
     with miniet.ToyNode(emulate=release) as node:
         player(node)
-        node.restart()
-        return estimate_of(node) + exact.leftover_bytes()
+        return estimate_of(node), reference_after_restart(node, release, player)
+
+
+def reference_after_restart(node, release, player):
+    """Return the estimate without compacted data, plus the exact size of that data.
+
+    `player` must already have played its load on `node`, which this restarts.
+    """
+    exact = ExactIndex(release)
+    player(exact)
+    node.restart()
+    return estimate_of(node) + exact.leftover_bytes()
 
 
 @dataclass

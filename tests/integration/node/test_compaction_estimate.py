@@ -33,7 +33,8 @@ def test_estimate_does_not_depend_on_the_steps_of_the_compactions(seed, steps):
 def test_estimate_equals_a_model_of_etcds_slices(seed):
     load = loads.drawn_load(seed)
     run = load.release, partial(loads.play, load, [1])
-    assert loads.estimate(*run) == loads.reference(*run)
+    estimate, reference = loads.estimate_and_reference(*run)
+    assert estimate == reference
 
 
 @pytest.mark.parametrize("seed", range(12))
@@ -42,7 +43,8 @@ def test_estimate_equals_the_model_under_a_retention_window(seed):
         ["3.4.9", "3.5.14", "3.6"][seed % 3],
         partial(loads.play_with_window, seed, 6000),
     )
-    assert loads.estimate(*run) == loads.reference(*run)
+    estimate, reference = loads.estimate_and_reference(*run)
+    assert estimate == reference
 
 
 def write_rounds(member, key_count, round_count, value=""):
