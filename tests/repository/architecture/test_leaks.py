@@ -63,19 +63,23 @@ def test_no_dataclass_shows_a_secret_in_its_repr():
 
 
 def is_write(node):
-    if not isinstance(node, ast.Call):
-        return False
-    owner, _, name = ast.unparse(node.func).rpartition(".")
-    words = (*node.args, *(keyword.value for keyword in node.keywords))
-    has_mode = any(re.fullmatch(r"'[wax][bt+]*'", ast.unparse(w)) for w in words)
-    return (owner and name in _WRITES) or (name == "open" and has_mode)
+    match node:
+        case ast.Call(func=ast.Attribute(attr="open") | ast.Name(id="open")):
+            words = (*node.args, *(keyword.value for keyword in node.keywords))
+            return any(re.fullmatch(r"'[wax][bt+]*'", ast.unparse(w)) for w in words)
+        case ast.Call(func=ast.Attribute(attr=name)):
+            return name in _WRITES
+    return False
 
 
 def test_files_are_written_through_open_private():
     root = Path(miniet.__file__).parent
+    names = re.compile(rf"\b({'|'.join(_WRITES)}|open)\b")
     writers = {
         path.relative_to(root).as_posix()
         for path in root.rglob("*.py")
-        if any(map(is_write, ast.walk(ast.parse(path.read_bytes()))))
+        # Parsing is slow, and few files have one of the names.
+        if names.search(text := path.read_text("utf-8"))
+        and any(map(is_write, ast.walk(ast.parse(text))))
     }
     assert writers == _OTHER_WRITERS

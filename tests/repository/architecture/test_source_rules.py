@@ -25,17 +25,23 @@ RULES: list[Callable[[rules.Modules], Iterator[str]]] = [
 ]
 
 
+@pytest.fixture(scope="module")
+def modules() -> rules.Modules:
+    """Parse the sources once, and free their large syntax trees after this module."""
+    return read_tree()
+
+
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule.__name__)
 def test_source_code_satisfies_the_rule(
-    rule: Callable[[rules.Modules], Iterator[str]],
+    rule: Callable[[rules.Modules], Iterator[str]], modules: rules.Modules
 ) -> None:
-    breaches = list(rule(read_tree()))
+    breaches = list(rule(modules))
     if breaches:
         pytest.fail("\n".join(breaches), pytrace=False)
 
 
-def test_every_package_is_in_the_allowed_imports_table() -> None:
-    packages = {rules.row_of(name) for name in read_tree()}
+def test_every_package_is_in_the_allowed_imports_table(modules: rules.Modules) -> None:
+    packages = {rules.row_of(name) for name in modules}
     assert packages - rules.COMMANDS - set(rules.MAY_IMPORT) == set()
 
 
