@@ -41,6 +41,7 @@ class Files:
                 "listen_client_urls": HTTPS,
                 "cert_file": self.cert,
                 "key_file": self.key,
+                "bcrypt_cost": 4,  # the default takes 60 ms for each login
                 **settings,
             }
         )

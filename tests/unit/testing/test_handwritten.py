@@ -225,17 +225,23 @@ MISTAKES = [
 ]
 
 
+@pytest.fixture(scope="module")
+def second(etcd_server):
+    """A second endpoint, which is shared because it runs in its own process."""
+    with etcd_server.second_endpoint() as endpoint:
+        yield endpoint
+
+
 @pytest.mark.parametrize(
     ("mistake", "error", "text"), MISTAKES, ids=[text for *_, text in MISTAKES]
 )
 def test_invalid_history_item_is_reported_before_anything_is_sent(
-    etcd, mistake, error, text
+    etcd, second, mistake, error, text
 ):
-    with etcd.second_endpoint() as second:
-        for check, rest in (check_history, ()), (check_cache, (second, dict)):
-            with pytest.raises(error) as raised:
-                check([PUT, mistake], etcd, *rest)
-            assert f"history[1]{text}" in str(raised.value)
+    for check, rest in (check_history, ()), (check_cache, (second, dict)):
+        with pytest.raises(error) as raised:
+            check([PUT, mistake], etcd, *rest)
+        assert f"history[1]{text}" in str(raised.value)
     assert etcd.client().revision() == 1
 
 
