@@ -103,6 +103,8 @@ def _preload(*names: str) -> None:
         # imported modules would keep references to those fakes after the test.
         return
     restore_unloaded()
+    if all(map(sys.modules.get, names)):
+        return
     before = set(sys.modules)
     for name in names:
         # A test may have hidden a library, which must fail only when it is used.
