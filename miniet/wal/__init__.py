@@ -7,16 +7,9 @@
 The files have etcd's format, so etcd and miniet can read each other's files. `Wal`
 writes the log, and `read_log` only reads it.
 
-At startup, a server opens its log like this::
-
-    valid = valid_snapshots(wal_directory)
-    snapshot = SnapshotFiles(snap_directory).load_newest(valid)
-    at = WalSnapshot(snapshot.index, snapshot.term) if snapshot else WalSnapshot()
-    try:
-        wal, contents = Wal.open(wal_directory, at)
-    except TornWriteError:
-        repair(wal_directory)
-        wal, contents = Wal.open(wal_directory, at)
+At startup, a server calls `Wal.open` at each of `SnapshotFiles.readable`, newest first,
+until the log has recorded and committed that snapshot. If there is none, it opens the
+log at index 0. After a `TornWriteError`, it calls `repair` and tries once more.
 
 Terms. *segment*: one file of the log, rotated at 64,000,000 bytes. *record*: one framed
 message in it: metadata, entry, state, snapshot, or CRC. *torn*: truncated by a crash
@@ -41,7 +34,8 @@ Differences from etcd. The next segment is preallocated when it is needed, not a
 A snapshot file is written under a temporary name and renamed, then the directory is
 synced. `reader` and `contents` also check what the CRC does not cover, so they reject
 some damage that etcd ignores or repairs as a torn write. An entry that changes
-membership must have data.
+membership must have data. Startup reads the log once, and skips the segments that end
+before the snapshot; etcd first reads all segments to choose the snapshot.
 """
 
 from miniet.wal.contents import WalContents, WalSnapshot, read_log, valid_snapshots

@@ -1,4 +1,4 @@
-"""Writes raft snapshots to files and loads the newest valid file.
+"""Writes raft snapshots to files and loads them.
 
     08 crc 12 size data        crc: CRC-32C of data; data: raftpb.Snapshot
 
@@ -7,7 +7,7 @@ Source: etcd v3.4.9 etcdserver/api/snap/snapshotter.go.
 
 import os
 import re
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
@@ -20,7 +20,6 @@ from miniet.common.system import sync_data
 from miniet.common.terminal import get_logger
 from miniet.raft.codec import decode_snapshot, encode_snapshot
 from miniet.raft.messages import Snapshot
-from miniet.wal.contents import WalSnapshot
 from miniet.wal.errors import SnapshotDamagedError
 
 _NAME: Final = re.compile(r"[0-9a-f]{16}-[0-9a-f]{16}\.snap")
@@ -99,16 +98,10 @@ class SnapshotFiles:
         for path in self._directory.glob("*.snap.tmp"):
             path.unlink()
 
-    def load_newest(self, valid: Collection[WalSnapshot]) -> Snapshot | None:
-        """Load the newest readable snapshot that is recorded in the log.
+    def readable(self) -> Iterator[Snapshot]:
+        """Load the snapshots one by one, newest first.
 
-        Add `.broken` to the names of files that cannot be read.
-
-        Args:
-            valid: the result of `valid_snapshots`.
-        Returns:
-            the snapshot, or None if no file matches. In that case, read the log from
-            its start.
+        Add `.broken` to the names of files that cannot be read, and skip them.
         """
         for name in self.names():
             path = self._directory / name
@@ -118,9 +111,7 @@ class SnapshotFiles:
                 _log.warning("renaming unreadable snapshot file error=%s", error)
                 path.rename(path.with_name(name + ".broken"))
                 continue
-            if WalSnapshot(snapshot.index, snapshot.term) in valid:
-                return snapshot
-        return None
+            yield snapshot
 
     def _sync_file(self, fd: int) -> None:
         if not self._sync:

@@ -60,12 +60,12 @@ from miniet.server.settings.config import Config
 from miniet.server.settings.keywords import DataDir
 from miniet.wal import (
     SnapshotFiles,
+    SnapshotNotFoundError,
     TornWriteError,
     Wal,
     WalContents,
     WalSnapshot,
     repair,
-    valid_snapshots,
 )
 
 logger = get_logger(__name__)
@@ -572,10 +572,15 @@ def _read_repaired_log(
 def _read_log(
     directory: Path, snapshots: SnapshotFiles, open_wal: OpenWal
 ) -> tuple[Wal, WalContents, Snapshot | None]:
-    """Load the newest readable snapshot and open the log from there."""
-    # `valid_snapshots` reads the whole WAL, so skip it if there are no snapshot files.
-    valid = valid_snapshots(directory) if snapshots.names() else []
-    snapshot = snapshots.load_newest(valid)
-    at = WalSnapshot(snapshot.index, snapshot.term) if snapshot else WalSnapshot()
-    wal, contents = open_wal(directory, at)
-    return wal, contents, snapshot
+    """Open the log at the newest snapshot that it has recorded and committed."""
+    for snapshot in snapshots.readable():
+        try:
+            wal, contents = open_wal(
+                directory, WalSnapshot(snapshot.index, snapshot.term)
+            )
+        except SnapshotNotFoundError:  # a crash came between the file and its record
+            continue
+        if snapshot.index <= contents.hard_state.commit:
+            return wal, contents, snapshot
+        wal.close()
+    return *open_wal(directory, WalSnapshot()), None

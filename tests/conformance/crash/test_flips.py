@@ -29,7 +29,7 @@ from miniet.engine.requests import RequestKind
 from miniet.errors import DataError
 from miniet.pb import rpc_pb2
 from miniet.raft.messages import ConfState, Entry, EntryType, Snapshot
-from miniet.wal import SnapshotFiles, Wal, WalContents, WalSnapshot
+from miniet.wal import SnapshotFiles, Wal, WalContents
 from tests.conformance.crash.member import Files, Member
 from tests.conformance.crash.opening import Opener, Outcome
 from tests.conformance.crash.positions import of_backend, of_segment
@@ -129,15 +129,14 @@ def test_bit_flip_in_a_raft_snapshot_falls_back_to_the_older_snapshot(
     files = SnapshotFiles(directory / "snap", sync=False)
     older = Snapshot(10, 2, ConfState((1,)), filler(1, 90))
     newer = Snapshot(20, 2, ConfState((1,)), filler(2, 90))
-    valid = [WalSnapshot(10, 2), WalSnapshot(20, 2)]
     files.save(older)
     path = files.save(newer)
-    assert files.load_newest(valid) == newer
+    assert next(files.readable()) == newer
     content = path.read_bytes()
     for offset in range(len(content)):
         for bit in range(8):
             path.write_bytes(flipped(content, offset, bit))
-            assert files.load_newest(valid) == older, (offset, bit)
+            assert next(files.readable()) == older, (offset, bit)
             assert path.with_name(path.name + ".broken").exists()
 
 

@@ -108,8 +108,7 @@ def test_newest_etcd_snapshot_matches_its_wal_record(member: Path) -> None:
     files = SnapshotFiles(member / "snap")
     assert len(valid) >= 4
     assert valid[0] == WalSnapshot()
-    snapshot = files.load_newest(valid)
-    assert snapshot is not None
+    snapshot = next(files.readable())
     at = WalSnapshot(snapshot.index, snapshot.term)
     assert at == valid[-1]
     assert len(snapshot.conf_state.voters) == 1
@@ -157,8 +156,7 @@ def test_resaved_snapshot_file_is_byte_identical_to_etcds(
     theirs = SnapshotFiles(member / "snap")
     ours = SnapshotFiles(tmp_path / "snap")
     assert len(theirs.names()) >= 3
-    snapshot = theirs.load_newest(valid_snapshots(member / "wal"))
-    assert snapshot is not None
+    snapshot = next(theirs.readable())
     path = ours.save(snapshot)
     assert path.name == theirs.names()[0]
     assert path.read_bytes() == (member / "snap" / path.name).read_bytes()

@@ -8,11 +8,10 @@ import pytest
 from crc32c import crc32c
 
 from miniet.raft.messages import ConfState, Snapshot
-from miniet.wal import SnapshotDamagedError, SnapshotFiles, WalSnapshot, read_snapshot
+from miniet.wal import SnapshotDamagedError, SnapshotFiles, read_snapshot
 
 OLD = Snapshot(21, 2, ConfState((7,)), b'{"Root":{}}')
 NEW = Snapshot(42, 2, ConfState((7, 8)), b'{"Root":{"a":1}}')
-VALID = [WalSnapshot(), WalSnapshot(21, 2), WalSnapshot(42, 2)]
 
 
 @pytest.fixture
@@ -41,10 +40,8 @@ def test_saved_snapshot_is_read_back(tmp_path: Path) -> None:
     assert len(durations) == 1
 
 
-def test_newest_snapshot_known_to_the_log_is_loaded(files: SnapshotFiles) -> None:
-    assert files.load_newest(VALID) == NEW
-    assert files.load_newest(VALID[:2]) == OLD
-    assert files.load_newest(VALID[:1]) is None
+def test_snapshots_are_loaded_newest_first(files: SnapshotFiles) -> None:
+    assert list(files.readable()) == [NEW, OLD]
 
 
 def test_snapshots_are_ordered_by_term_before_index(files: SnapshotFiles) -> None:
@@ -53,14 +50,14 @@ def test_snapshots_are_ordered_by_term_before_index(files: SnapshotFiles) -> Non
 
 
 def test_absent_directory_holds_no_snapshot(tmp_path: Path) -> None:
-    assert SnapshotFiles(tmp_path / "absent").load_newest(VALID) is None
+    assert list(SnapshotFiles(tmp_path / "absent").readable()) == []
 
 
 def test_non_snapshot_files_are_ignored(files: SnapshotFiles, tmp_path: Path) -> None:
     for name in ("db", "db.tmp1", "0000000000000015.snap.db", "x.snap.tmp"):
         (tmp_path / "snap" / name).write_bytes(b"x")
     assert len(files.names()) == 2
-    assert files.load_newest(VALID) == NEW
+    assert list(files.readable()) == [NEW, OLD]
 
 
 @pytest.mark.parametrize(
@@ -101,7 +98,7 @@ def test_corrupt_file_is_renamed_and_the_previous_snapshot_is_loaded(
 ) -> None:
     newest = files.names()[0]
     (tmp_path / "snap" / newest).write_bytes(b"")
-    assert files.load_newest(VALID) == OLD
+    assert list(files.readable()) == [OLD]
     assert sorted(os.listdir(tmp_path / "snap")) == [
         "0000000000000002-0000000000000015.snap",
         newest + ".broken",

@@ -1,7 +1,10 @@
 """What a built member does with its files."""
 
 import random
+from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -9,13 +12,18 @@ from miniet.backend import BackendBusyError
 from miniet.clock import SystemClock
 from miniet.engine.conf_changes import addition_of_member, removal_of_member
 from miniet.engine.membership import Member
-from miniet.pb import etcdserver_pb2
+from miniet.engine.requests import RequestKind
+from miniet.pb import etcdserver_pb2, rpc_pb2
 from miniet.raft import ConfChange, Entry, EntryType, Message, MessageType
 from miniet.raft.codec import encode_conf_change
 from miniet.server.member.bootstrap import BuiltMember, build_member
+from miniet.server.member.log_store import DiskLog
 from miniet.server.rpc.recorders import Durations
 from miniet.server.settings.config import Config
-from tests.support.driven_member import DrivenMember
+from miniet.wal import valid_snapshots
+from miniet.wal.segment import list_segments, segments_from
+from tests.support.driven_member import DrivenMember, driven_member
+from tests.support.small_segments import small_segments
 
 
 def build(data_dir: Path, joined: etcdserver_pb2.Metadata | None = None) -> BuiltMember:
@@ -84,3 +92,37 @@ def test_removed_member_restarts_and_knows_it_was_removed(tmp_path: Path) -> Non
     again = build(tmp_path)
     assert OWN.member_id in again.engine.membership.removed
     again.close()
+
+
+def write_history(data_dir: Path) -> list[int]:
+    """Write a log of several segments; return the indexes of its raft snapshots."""
+    put = rpc_pb2.PutRequest(key=b"key", value=bytes(500))
+    with small_segments(4096), driven_member(data_dir, snapshot_count=10) as member:
+        for _ in range(38):
+            member.propose_all(RequestKind.PUT, [put])
+    return [each.index for each in valid_snapshots(data_dir / "member/wal")]
+
+
+def test_restart_reads_each_segment_from_the_snapshot_on_once(tmp_path: Path) -> None:
+    newest = write_history(tmp_path)[-1]
+    wal = tmp_path / "member/wal"
+    needed = segments_from(list_segments(wal), newest, wal)
+    assert 1 < len(needed) < len(list_segments(wal))
+    with patch("miniet.wal.reader.open", wraps=open, create=True) as opened:
+        build(tmp_path).close()
+    assert [each.args[0].name for each in opened.mock_calls] == [*map(str, needed)]
+
+
+@pytest.mark.parametrize("is_recorded", [False, True])
+def test_restart_skips_a_snapshot_that_the_log_has_not_committed(
+    tmp_path: Path, is_recorded: bool
+) -> None:
+    newest = write_history(tmp_path)[-1]
+    with closing(build(tmp_path)) as member:
+        assert isinstance(member.log, DiskLog)
+        received = replace(member.engine.raft_storage.snapshot(), index=100)
+        member.log.snapshots.save(received)
+        if is_recorded:
+            member.log.wal.save_snapshot(received.index, received.term)
+    with closing(build(tmp_path)) as member:
+        assert member.engine.raft_storage.snapshot().index == newest

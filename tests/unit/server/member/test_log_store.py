@@ -62,8 +62,7 @@ def test_snapshot_is_saved_to_both_the_wal_and_a_snap_file(tmp_path: Path) -> No
     log.close()
     valid = valid_snapshots(tmp_path / "wal")
     assert WalSnapshot(8, 1) in valid
-    newest = SnapshotFiles(tmp_path / "snap").load_newest(valid)
-    assert newest is not None
+    newest = next(SnapshotFiles(tmp_path / "snap").readable())
     assert (newest.index, newest.conf_state) == (8, VOTERS)
 
 
