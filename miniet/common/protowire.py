@@ -64,24 +64,25 @@ def read_varint(buffer: bytes | memoryview, position: int) -> tuple[int, int]:
     Raises:
         ValueError: the buffer ends inside the varint, or it is longer than ten bytes.
     """
-    value = shift = 0
     try:
-        while True:
+        value = buffer[position]
+        position += 1
+        if value < 128:
+            return value, position
+        value -= 128
+        for shift in (7, 14, 21, 28, 35, 42, 49, 56, 63):
             byte = buffer[position]
             position += 1
-            value |= (byte & 127) << shift
             if byte < 128:
-                return value & _UINT64_MASK, position
-            shift += 7
-            if shift > 63:
-                raise ValueError(
-                    "invalid protobuf: varint longer than ten bytes at offset "
-                    f"{position}"
-                )
+                return (value + (byte << shift)) & _UINT64_MASK, position
+            value += (byte - 128) << shift
     except IndexError:
         raise ValueError(
             f"truncated protobuf: the buffer ends inside a varint at offset {position}"
         ) from None
+    raise ValueError(
+        f"invalid protobuf: varint longer than ten bytes at offset {position}"
+    )
 
 
 def fields(

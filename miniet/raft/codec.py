@@ -132,14 +132,18 @@ def encode_hard_state(state: HardState) -> bytes:
 
 
 def decode_hard_state(buffer: bytes | memoryview) -> HardState:
-    """Decode a hard state.
+    """Decode a hard state from the WAL, which may have one for every entry.
 
     Raises:
-        ValueError: `buffer` is not an encoded hard state.
+        ValueError: `buffer` is not a result of `encode_hard_state`.
     """
-    found = {number: value for number, value in fields(buffer) if number <= 3}
-    term, vote, commit = (_number(found.get(number, 0)) for number in (1, 2, 3))
-    return HardState(term, vote, commit)
+    term, position = read_varint(buffer, 1)
+    vote, position = read_varint(buffer, position + 1)
+    commit, position = read_varint(buffer, position + 1)
+    state = HardState(term, vote, commit)
+    if encode_hard_state(state) != buffer:
+        raise ValueError("the fields are not those of a hard state")
+    return state
 
 
 def encode_conf_state(state: ConfState) -> bytes:

@@ -13,12 +13,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from miniet.common.protowire import fields, varint
-from miniet.raft.codec import (
-    decode_entry,
-    decode_hard_state,
-    encode_conf_state,
-    encode_hard_state,
-)
+from miniet.raft.codec import decode_entry, decode_hard_state, encode_conf_state
 from miniet.raft.messages import ConfState, Entry, HardState
 from miniet.wal.beyond import commit_beyond
 from miniet.wal.errors import REPLACE_MEMBER, SnapshotNotFoundError, TornWriteError
@@ -241,7 +236,7 @@ def _decode_state(
         state = decode_hard_state(data)
     except ValueError as error:
         raise reader.damaged(f"the WAL has an invalid state record: {error}") from error
-    if encode_hard_state(state) != data or state.term < max(before.term, 1):
+    if state.term < max(before.term, 1):
         raise reader.damaged("the WAL has an invalid state record")
     return state
 
