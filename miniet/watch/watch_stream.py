@@ -191,7 +191,7 @@ class WatchStream:
             if not watcher.progress_notify:
                 continue
             if not watcher.had_events and self._may_get_progress(watcher):
-                watcher.send(revision, None)
+                watcher.send_notice(revision)
             watcher.had_events = False
 
     def _may_get_progress(self, watcher: Watcher) -> bool:

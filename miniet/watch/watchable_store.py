@@ -196,7 +196,7 @@ class WatchableStore(WatchRegistry):
 
         If the outbox is full, the cancellation waits until the client reads.
         """
-        if watcher.send(0, None, compact_revision=self._store.compact_revision):
+        if watcher.send_notice(0, compact_revision=self._store.compact_revision):
             self._move(watcher, WatcherChange.COMPACTED)
         else:
             self._places.park(watcher)  # until the client reads

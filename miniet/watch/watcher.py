@@ -181,23 +181,22 @@ class Watcher:
             and self.min_revision != self.start_revision
         )
 
-    def send(
-        self, revision: int, batch: EventBatch | None, *, compact_revision: int = 0
-    ) -> bool:
-        """Queue a response for the client; return False if the outbox is full.
-
-        If `batch` is None, the response has no events. It is then a compaction notice
-        if `revision` is 0, and a progress notification otherwise.
-        """
-        if batch is None:
-            notice = WatchResponse(self.watch_id, revision, canceled=not revision)
-            notice.compact_revision = compact_revision
-            return self.outbox.put(notice)
+    def send(self, revision: int, batch: EventBatch) -> bool:
+        """Queue a response with events; return False if the outbox is full."""
         queued = (self.watch_id, revision, batch, self.prev_kv, self.fragment)
         if not self.outbox.put(queued):
             return False
         self.had_events = True
         return True
+
+    def send_notice(self, revision: int, *, compact_revision: int = 0) -> bool:
+        """Queue a response without events; return False if the outbox is full.
+
+        It is a compaction notice if `revision` is 0, and else a progress notification.
+        """
+        notice = WatchResponse(self.watch_id, revision, canceled=not revision)
+        notice.compact_revision = compact_revision
+        return self.outbox.put(notice)
 
     def change(self, change: WatcherChange) -> None:
         """Move to the state that `TRANSITIONS` gives for `change`.

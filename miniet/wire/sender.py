@@ -143,11 +143,12 @@ class Sender:
         if not stream.has_sent_headers:
             stream.has_sent_headers = True
             self.headers(stream.stream_id, response_block(stream.call), END_HEADERS)
-        length = sum(map(len, messages)) + PREFIX_BYTES * len(messages)
+        sizes = [*map(len, messages)]
+        length = sum(sizes) + PREFIX_BYTES * len(sizes)
+        parts = [b""] * (2 * len(sizes))
+        parts[::2], parts[1::2] = map(prefix, sizes), messages
         if length <= _JOINED_BYTES_MAX:
-            parts = [b"".join([prefix(len(each)) + each for each in messages])]
-        else:
-            parts = [part for each in messages for part in (prefix(len(each)), each)]
+            parts = [b"".join(parts)]
         if (
             not stream.pending
             and length <= PAYLOAD_BYTES_MAX

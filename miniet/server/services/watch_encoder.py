@@ -48,20 +48,23 @@ class WatchEncoder:
         messages: list[bytes] = []
         count = size_bytes = 0
         self._items = _WRITE_ITEMS
+        events_max, is_loading = step_items(), self._engine.store.is_loading
+        encoded, is_observed = self._messages, bool(self._engine.observers)
         for queued in stream.outbox:
-            before_bytes = size_bytes
             if not isinstance(queued, tuple):
                 messages.append(convert.watch_response(self._header(queued), queued))
-            elif message := self._messages.get(queued):
+                added_bytes = 0
+            elif message := encoded.get(queued):
                 messages.append(message)
-                size_bytes += len(message)
-            elif len(queued[2]) > step_items() or self._engine.store.is_loading:
+                added_bytes = len(message)
+            elif len(queued[2].events) > events_max or is_loading:
                 break
             else:
-                size_bytes += self._encode(stream, queued, messages)
-            if self._engine.observers:
-                self._observe(stream, queued, size_bytes - before_bytes, call)
+                added_bytes = self._encode(stream, queued, messages)
+            if is_observed:
+                self._observe(stream, queued, added_bytes, call)
             count += 1
+            size_bytes += added_bytes
             if size_bytes >= _TAKE_BYTES:
                 break
         stream.outbox.remove(count)

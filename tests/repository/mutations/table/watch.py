@@ -96,8 +96,8 @@ MUTATIONS = (
     _store(
         name="watch/compacted-answer",
         breaks="a compacted watcher is not told where to go on",
-        old="watcher.send(0, None, compact_revision=self._store.compact_revision)",
-        new="watcher.send(0, None)",
+        old="watcher.send_notice(0, compact_revision=self._store.compact_revision)",
+        new="watcher.send_notice(0)",
     ),
     _watcher(
         name="watch/min-revision",
