@@ -60,12 +60,12 @@ from miniet.server.settings.config import Config
 from miniet.server.settings.keywords import DataDir
 from miniet.wal import (
     SnapshotFiles,
-    SnapshotNotFoundError,
     TornWriteError,
     Wal,
     WalContents,
     WalSnapshot,
     repair,
+    valid_snapshots,
 )
 
 logger = get_logger(__name__)
@@ -574,12 +574,14 @@ def _read_log(
 ) -> tuple[Wal, WalContents, Snapshot | None]:
     """Open the log at the newest snapshot that it has recorded and committed."""
     for snapshot in snapshots.readable():
+        at = WalSnapshot(snapshot.index, snapshot.term)
         try:
-            wal, contents = open_wal(
-                directory, WalSnapshot(snapshot.index, snapshot.term)
-            )
-        except SnapshotNotFoundError:  # a crash came between the file and its record
-            continue
+            wal, contents = open_wal(directory, at)
+        except DataError:
+            # `valid_snapshots` reads the whole log, so call it only after a failure.
+            if at in valid_snapshots(directory):
+                raise
+            continue  # for example, a crash came between the file and its record
         if snapshot.index <= contents.hard_state.commit:
             return wal, contents, snapshot
         wal.close()

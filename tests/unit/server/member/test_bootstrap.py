@@ -126,3 +126,14 @@ def test_restart_skips_a_snapshot_that_the_log_has_not_committed(
             member.log.wal.save_snapshot(received.index, received.term)
     with closing(build(tmp_path)) as member:
         assert member.engine.raft_storage.snapshot().index == newest
+
+
+def test_restart_skips_a_snapshot_file_of_another_history(tmp_path: Path) -> None:
+    newest = write_history(tmp_path)[-1]
+    with closing(build(tmp_path)) as member:
+        assert isinstance(member.log, DiskLog)
+        own = member.engine.raft_storage.snapshot()
+        member.log.snapshots.save(replace(own, term=99))
+    with closing(build(tmp_path)) as member:
+        loaded = member.engine.raft_storage.snapshot()
+        assert (loaded.index, loaded.term) == (newest, own.term)
