@@ -61,12 +61,15 @@ class KeyArrays:
         self._older.clear()
 
     def load_steps(self, index: TreeIndex) -> Steps[None]:
-        if index.revision_count == index.live_count:  # each key has one revision
-            self.size_bytes = len(index) * self._key_bytes(_NEVER_CUT, [1])
+        single_bytes = self._key_bytes(_NEVER_CUT, [1])  # of a key with one revision
+        self.size_bytes = len(index) * single_bytes
+        if index.revision_count == index.live_count:
             return
         for entries in index.scan(b"", b"\x00"):
             for entry in entries:
-                self.size_bytes += self._key_bytes(_NEVER_CUT, _lengths(entry))
+                if entry.has_history:
+                    size_bytes = self._key_bytes(_NEVER_CUT, _lengths(entry))
+                    self.size_bytes += size_bytes - single_bytes
             yield len(entries)
 
     def on_put(self, entry: KeyIndex) -> None:
