@@ -537,7 +537,8 @@ class Driver:
     async def _write_and_apply(self, ready: Ready) -> None:
         engine, log = self.engine, self._log
         log.append(ready.hard_state, ready.entries)
-        checkpoint()
+        if ready.entries:
+            checkpoint()
         if not (ready.must_sync and log.is_durable):
             # No fsync is needed. If only the commit index changed, the next fsync
             # persists it.
