@@ -1,6 +1,6 @@
-"""Measures the time that the embedded server adds to a test.
+"""Measures a first pytest run with the plugin, and the accuracy of memory budgets.
 
-python benchmarks/embedded.py               # latencies, and a first pytest run
+python benchmarks/embedded.py               # a first pytest run
 python benchmarks/embedded.py --etcd PATH   # memory budgets against a real etcd
 """
 
@@ -15,9 +15,6 @@ import statistics
 import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 
 import miniet
@@ -25,7 +22,6 @@ from miniet.client import EtcdClient
 from miniet.common.units import parse_size, size
 from miniet.memory.process import read_process
 
-ROUNDS = 100
 FIRST_RUN_ROUNDS = 15
 FIRST_RUN_TARGET = 1.2
 """The limit for a first pytest run's CPU time, relative to `--assert=plain`."""
@@ -43,53 +39,6 @@ WORKLOADS = {
     "200 keys of 10 kB": (200, 200, [10_000]),
 }
 """For each workload: the number of puts, the number of keys, value sizes in bytes."""
-
-
-def expire_lease(etcd: miniet.Server) -> None:
-    client = etcd.client()
-    client.put("leader", "me", lease=client.lease(60))
-    with client.watch("leader") as events:
-        etcd.advance(60)
-        assert next(events).type == "DELETE"
-    assert client.get("leader") is None
-
-
-def time_ms(action: Callable[[], None]) -> float:
-    begun_s = time.perf_counter()
-    action()
-    return (time.perf_counter() - begun_s) * 1000
-
-
-def loaded_times_ms(
-    action: Callable[[miniet.Server], None], process: bool
-) -> list[float]:
-    """Time an action, each time on a server with 1,000 leased keys of 1 kB."""
-    times_ms = []
-    data = {f"/app/{n}": bytes(1000) for n in range(1000)}
-    with miniet.Server(process=process) as etcd:
-        for _ in range(ROUNDS):
-            etcd.reset()
-            etcd.load(data, lease=etcd.client().lease(3600))
-            times_ms.append(time_ms(partial(action, etcd)))
-    return times_ms
-
-
-def start_times_ms(process: bool) -> list[float]:
-    def start_and_stop() -> None:
-        with miniet.Server(process=process):
-            pass
-
-    start_and_stop()  # imports the modules
-    return [time_ms(start_and_stop) for _ in range(ROUNDS)]
-
-
-def report(name: str, measure: Callable[[bool], list[float]]) -> None:
-    """Print the median and p99 times for a threaded and a child-process server."""
-    cells = []
-    for times_ms in map(measure, (False, True)):
-        p99 = statistics.quantiles(times_ms, n=100, method="inclusive")[-1]
-        cells += [f"{statistics.median(times_ms):.1f} ms", f"{p99:.1f} ms"]
-    print(f"| {name} | {' | '.join(cells)} |", flush=True)
 
 
 def pytest_cpu_s(project: Path, *options: str) -> float:
@@ -123,7 +72,7 @@ def report_first_run() -> None:
     first_s, plain_s = map(statistics.median, zip(*pairs, strict=True))
     ratio = statistics.median(first / plain for first, plain in pairs)
     print(
-        f"\nA first pytest run takes {first_s:.2f} s of CPU time, or {plain_s:.2f} s "
+        f"A first pytest run takes {first_s:.2f} s of CPU time, or {plain_s:.2f} s "
         f"with --assert=plain.\nThe median ratio of {len(pairs)} pairs is {ratio:.2f}; "
         f"the target is at most {FIRST_RUN_TARGET}."
     )
@@ -157,16 +106,8 @@ def main() -> None:
         print("| Workload | Estimate | RSS growth of etcd | Ratio |\n|---|---|---|---|")
         for name in WORKLOADS:
             compare_budget(name, binary)
-        return
-    print("| Operation | Thread: median | p99 | Child process: median | p99 |")
-    print("|---|---|---|---|---|")
-    for name, action in {
-        "Test a 60 s lease: grant, put, watch, advance, get": expire_lease,
-        "Reset a server with 1,000 keys": miniet.Server.reset,
-    }.items():
-        report(name, partial(loaded_times_ms, action))
-    report("Start and stop a server", start_times_ms)
-    report_first_run()
+    else:
+        report_first_run()
 
 
 if __name__ == "__main__":

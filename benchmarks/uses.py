@@ -1,217 +1,124 @@
-"""Compares the embedded server's cost with etcd's, and tracing's with tracemalloc's.
+"""Times each documented feature through each interface, and prints one Markdown table.
 
-python benchmarks/uses.py [ETCD_BINARY]
-python benchmarks/uses.py --against OTHER_PYTHON
+    python benchmarks/uses.py [--seed N] [--rounds N] [TEXT ...]
+    PYTHONPATH=OTHER_CHECKOUT python benchmarks/uses.py
 
-Without ETCD_BINARY, the script measures only tracing. To compare miniet releases, run
-this file with the Python of each installation. --against compares this installation's
-`miniet trace` with the one installed for OTHER_PYTHON.
+Each row runs at a usual size and at ten times that. README.md beside this file has the
+method. The exit status is 1 if a row failed.
 """
 
 import argparse
-import re
-import resource
-import signal
+import compileall
+import os
 import statistics
-import subprocess
 import sys
 import time
-import tracemalloc
-from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, nullcontext
+from collections.abc import Callable
+from importlib import import_module
+from importlib.util import find_spec
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from xml.etree import ElementTree
 
-import miniet
-from miniet.client import EtcdClient, SlowClient
-from miniet.client.watch import watcher_of
+from features import table
+from features.measure import Cost, FailedError, measure
+from features.row import Row, Work
 
-ROUNDS = 5
-MANUAL = Path(__file__).parents[1] / "docs/testing.md"
-
-
-def recipe_seconds(*options: str) -> dict[str, float]:
-    """Time each passing example in docs/testing.md, including its fixtures."""
-    recipes = re.findall(r"(?ms)^```python\n(.*?)^```", MANUAL.read_text())
-    with TemporaryDirectory() as directory:
-        for number, recipe in enumerate(recipes):
-            Path(directory, f"test_{number:02}.py").write_text(recipe)
-        command = [sys.executable, "-m", "pytest", "--junitxml=times.xml", *options]
-        subprocess.run(command, cwd=directory, check=True, capture_output=True)
-        cases = ElementTree.parse(Path(directory, "times.xml")).iter("testcase")
-        return {
-            case.attrib["name"]: float(case.attrib["time"])
-            for case in cases
-            if case.find("skipped") is None
-        }
+# Every worker imports this file, so the rows and their libraries are imported by name.
+MODULES = (
+    "calls",
+    "views",
+    "controls",
+    "fixtures",
+    "clusters",
+    "serving",
+    "properties",
+    "tracing",
+    "commands",
+)
 
 
-def compare_recipes(binary: str) -> None:
-    own, real = recipe_seconds(), recipe_seconds("-o", f"etcd_binary={binary}")
-    print("| Recipes that run on both | miniet | etcd |\n|---|---|---|")
-    print(f"| All {len(real)} | {sum(own[n] for n in real):.1f} s", end=" ")
-    print(f"| {sum(real.values()):.1f} s |")
-    medians = (statistics.median(times[n] for n in real) for times in (own, real))
-    print("| The median one | {:.3f} s | {:.3f} s |\n".format(*medians))
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    add = parser.add_argument
+    add("texts", nargs="*", metavar="TEXT", help="run the rows whose name has a TEXT")
+    add("--seed", type=int, default=1, help="the seed of the inputs")
+    add("--rounds", type=int, default=1, help="print the medians of this many runs")
+    add("--size", type=int, help="use this size instead of each row's usual size")
+    add("--list", action="store_true", help="print the rows' names")
+    options = parser.parse_args()
+    if options.rounds < 1 or (options.size is not None and options.size < 1):
+        parser.error("--rounds and --size must be at least 1")
+    return options
 
 
-@contextmanager
-def plain_tracemalloc(_: miniet.Server) -> Iterator[None]:
-    tracemalloc.start(4)
-    try:
-        yield
-    finally:
-        tracemalloc.stop()
+def select_rows(texts: list[str]) -> list[Row]:
+    rows = [row for name in MODULES for row in import_module(f"features.{name}").ROWS]
+    for text in texts:
+        if not any(text in row.name for row in rows):
+            sys.exit(f"no row's name contains {text!r}; --list prints the names")
+    return [row for row in rows if not texts or any(t in row.name for t in texts)]
 
 
-@contextmanager
-def traced(etcd: miniet.Server) -> Iterator[None]:
-    with etcd.trace_memory() as trace:
-        yield
-    assert trace["raft log"] > 0  # reading the result is part of the cost
+def prepare_package() -> Path:
+    """Make child processes import this miniet, from bytecode as after `pip install`."""
+    package = Path(find_spec("miniet").origin).resolve().parent
+    compileall.compile_dir(package, quiet=2)
+    paths = [str(package.parent), os.environ.get("PYTHONPATH")]
+    os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, paths))
+    return package
 
 
-def puts(client, count: int, value_bytes: int) -> None:
-    for number in range(count):
-        client.put(f"/app/{number}", bytes(value_bytes))
+def alternative_cost(row: Row, cost_of: Callable[[Work, int], Cost]) -> Cost | None:
+    if row.alternative is None:
+        return None
+    work, size = row.alternative.work, row.alternative.size or 10 * row.size
+    if not row.alternative.is_sampled:
+        return cost_of(work, size)
+    low, high = size // 100, size // 10
+    slope = (size - low) / (high - low)
+    pairs = zip(cost_of(work, low), cost_of(work, high), strict=True)
+    return Cost(*(small + (large - small) * slope for small, large in pairs))
 
 
-def txns(client, key_count: int) -> None:
-    for first in range(0, key_count, 100):
-        client.put_together((b"/app/%d" % (first + n), b"v") for n in range(100))
+def run_row(row: Row, options: argparse.Namespace, shared: Path) -> str:
+    """Measure a row and its alternative, and return its line of the table."""
 
-
-def kept_gets(client) -> None:
-    txns(client, 5000)
-    client.put("document", bytes(100_000))
-    cache = [client.get("document") for _ in range(1000)]
-    assert len(cache[-1]) == 100_000
-
-
-def concurrent_lists(client) -> None:
-    def list_all(_: int) -> None:
-        with client.sibling(client.endpoint.address, timeout_s=60) as own:
-            for _ in range(3):
-                own.range("/app/", prefix=True)
-
-    puts(client, 200, 20 * 2**20 // 200)
-    with ThreadPoolExecutor(16) as pool:
-        list(pool.map(list_all, range(16)))
-
-
-BLOCKS = {
-    "One put and a compaction": lambda client: client.compact(client.put("key")),
-    "100 puts of 100 kB": lambda client: puts(client, 100, 100_000),
-    "1,000 puts of 100 B": lambda client: puts(client, 1000, 100),
-    "10,000 keys in txns": lambda client: txns(client, 10_000),
-    "100,000 keys in txns": lambda client: txns(client, 100_000),
-    "5,000 keys, then 1,000 gets of 100 kB into a cache": kept_gets,
-    "16 clients list 20 MiB three times": concurrent_lists,
-}
-
-
-def cpu_seconds(tracing, block) -> float:
-    with miniet.Server() as etcd:
-        client = etcd.client()
-        client.put("warm")
-        begun_s = time.process_time()
-        with tracing(etcd):
-            block(client)
-        return time.process_time() - begun_s
-
-
-def compare_tracing() -> None:
-    print("| Block | Untraced | tracemalloc | `trace_memory()` | Trace / tracemalloc |")
-    print("|---|---|---|---|---|")
-    ways = nullcontext, plain_tracemalloc, traced
-    for name, block in BLOCKS.items():
-        rounds = [[cpu_seconds(way, block) for way in ways] for _ in range(ROUNDS)]
-        cells = [f"{statistics.median(way):.3f} s" for way in zip(*rounds, strict=True)]
-        ratio = statistics.median(trace_s / plain_s for _, plain_s, trace_s in rounds)
-        print(f"| {name} | {' | '.join(cells)} | {ratio:.2f} |", flush=True)
-
-
-def connections(client) -> None:
-    with ExitStack() as stack:
-        for _ in range(500):
-            stack.enter_context(EtcdClient(client.endpoint.address)).get("key")
-
-
-def leases_and_watchers(client) -> None:
-    client.grant_all(600, range(1, 6001))
-    with client.watch([watcher_of(b"/w/%d" % n, b"") for n in range(4000)]) as stream:
-        stream.wait_created()
-
-
-def slow_watcher_and_list(client) -> None:
-    with SlowClient(client.endpoint.address) as slow, slow.watch("/", prefix=True):
-        puts(client, 300, 100_000)
-        client.range("/app/", prefix=True)
-
-
-COMMAND_LOADS = {
-    "6,000 puts of 1 kB": lambda client: puts(client, 6000, 1000),
-    "50,000 keys in txns": lambda client: txns(client, 50_000),
-    "6,000 leases and 4,000 watchers": leases_and_watchers,
-    "300 puts of 100 kB, a slow watcher and a list": slow_watcher_and_list,
-    "500 connections": connections,
-}
-
-
-def run_command(python: str, load) -> tuple[float, dict[str, float]]:
-    """Run `miniet trace` under a load.
-
-    Return its CPU time, which excludes the client's, and the maximum in MiB from each
-    heap row of its report.
-    """
-    before_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
-    words = [python, "-m", "miniet", "trace", "--listen-client-urls=http://127.0.0.1:0"]
-    with subprocess.Popen(
-        words, cwd="/", stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
-    ) as command:
-        try:
-            address = re.search(r"http://(\S+)", command.stdout.readline())[1]
-            with EtcdClient(address, timeout_s=60) as client:
-                load(client)
-        finally:
-            command.send_signal(signal.SIGINT)
-        heap = command.stdout.read().partition("backend size")[0]
-    rows = re.findall(r"(?m)^(.+?)  .*B +~? \+([\d.]+) MiB", heap)
-    cpu_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before_s
-    return cpu_s, {name: float(mib) for name, mib in rows}
-
-
-def compare_command(other: str) -> None:
-    print("| Load | Other | This | This / other | Rows above 1 MiB: this / other |")
-    print("|---|---|---|---|---|")
-    for name, load in COMMAND_LOADS.items():
-        old, new = [], []
-        for _ in range(ROUNDS):
-            old.append(run_command(other, load))
-            new.append(run_command(sys.executable, load))
-        pairs = [*zip(old, new, strict=True)]
-        cells = [
-            f"{statistics.median(s for s, _ in runs):.1f} s" for runs in (old, new)
+    def cost_of(work: Work, size: int) -> Cost:
+        runs = [
+            measure(work, size, options.seed, shared) for _ in range(options.rounds)
         ]
-        ratio = statistics.median(b / a for (a, _), (b, _) in pairs)
-        sizes = []
-        for row in old[0][1]:
-            shares = (b.get(row, 0) / a[row] for (_, a), (_, b) in pairs if row in a)
-            sizes.append(f"{row} {statistics.median(shares):.2f}")
-        cells += [f"{ratio:.2f}", "; ".join(sizes)]
-        print(f"| {name} | {' | '.join(cells)} |", flush=True)
+        return Cost(*map(statistics.median, zip(*runs, strict=True)))
+
+    usual, tenfold = cost_of(row.work, row.size), cost_of(row.work, 10 * row.size)
+    return table.result(row, usual, tenfold, alternative_cost(row, cost_of))
+
+
+def main() -> int:
+    options = parse_arguments()
+    rows = select_rows(options.texts)
+    if options.list:
+        print("\n".join(row.name for row in rows))
+        return 0
+    if options.size:
+        rows = [row.at_size(options.size) for row in rows]
+    print(f"Measuring {prepare_package()} with seed {options.seed}", file=sys.stderr)
+    print(table.heading(), flush=True)
+    begun_s, status = time.monotonic(), 0
+    with TemporaryDirectory(prefix="uses-") as shared:
+        for number, row in enumerate(rows, 1):
+            if not sys.stdout.isatty():  # on a terminal, the rows show the progress
+                progress = f"{time.monotonic() - begun_s:4.0f} s  {number}/{len(rows)}"
+                print(progress, row.name, file=sys.stderr)
+            try:
+                line = run_row(row, options, Path(shared))
+            except FailedError as error:
+                line, status = table.failure(row, str(error)), 1
+            print(line, flush=True)
+    print(f"Done in {time.monotonic() - begun_s:.0f} s", file=sys.stderr)
+    return status
 
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser(usage=__doc__)
-    parser.add_argument("etcd", nargs="?")
-    parser.add_argument("--against", type=lambda path: str(Path(path).absolute()))
-    arguments = parser.parse_args()
-    if arguments.etcd:
-        compare_recipes(arguments.etcd)
-    if arguments.against:
-        compare_command(arguments.against)
-    else:
-        compare_tracing()
+    sys.exit(main())
