@@ -17,7 +17,7 @@ to the caller:
 - Lease expiry. Call `expired` to list the expired leases, and `revoke` to remove each.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from itertools import groupby
 from math import ceil
@@ -148,14 +148,20 @@ class Model:
         self, at: int, key: bytes = b"\x00", end: bytes = b"\x00"
     ) -> list[Change]:
         """Return the key-value pairs in a range at revision `at`, in key order."""
-        keys = [key]
-        if end:
-            keys = sorted(k for k in self.histories if in_range(k, key, end))
+        keys = self._keys_in(key, end)
         return [pair for k in keys if (pair := self.pair(k, at)) is not None]
 
     def changes(self) -> list[Change]:
         """Return all changes ever made, in order."""
-        every = [c for history in self.histories.values() for c in history]
+        return self._changes_of(self.histories)
+
+    def _keys_in(self, key: bytes, end: bytes) -> list[bytes]:
+        if not end:
+            return [key]
+        return sorted(k for k in self.histories if in_range(k, key, end))
+
+    def _changes_of(self, keys: Iterable[bytes]) -> list[Change]:
+        every = [change for key in keys for change in self.histories.get(key, [])]
         return sorted(every, key=lambda c: (c.revision, c.sub))
 
     # ---- requests
@@ -404,9 +410,8 @@ class Model:
         """Return every change that matches a watch, including compacted changes."""
         return [
             change
-            for change in self.changes()
+            for change in self._changes_of(self._keys_in(watch.key, watch.range_end))
             if change.revision >= self._start(watch)
-            and in_range(change.key, watch.key, watch.range_end)
             and not (watch.no_delete if change.is_deletion else watch.no_put)
         ]
 

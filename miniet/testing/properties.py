@@ -206,7 +206,7 @@ def play(
             except CrashError as crash:
                 checked, actual = Property.AVAILABILITY, str(crash)
             checks[Property.AVAILABILITY] += 1
-            if describe(expected) != describe(actual):
+            if expected != actual and describe(expected) != describe(actual):
                 played = history[: position + 1]
                 issue = known_issue(played, model, expected, actual)
                 yield Violation(

@@ -48,15 +48,16 @@ def promised(model: Model, events: Iterable[WatchEvent]) -> list[WatchEvent]:
     If the txn at a compact revision changed a key twice, compaction keeps only the
     second change. Also, only some releases set `prev_kv` when a key is created.
     """
+    events = list(events)
     final = {
         (second.key, second.revision): second
-        for history in model.histories.values()
-        for first, second in pairwise(history)
+        for key in {change.key for change, _ in events}
+        for first, second in pairwise(model.histories.get(key, []))
         if first.revision == second.revision and second.revision in model.compactions
     }
     kept: list[WatchEvent] = []
     replaced = set[tuple[bytes, int]]()
-    for change, previous in reversed([*events]):
+    for change, previous in reversed(events):
         if (place := (change.key, change.revision)) in final:
             # A txn changed this key twice at a compact revision, so only the second
             # change is guaranteed. Drop the first change, even if a watch filter has
