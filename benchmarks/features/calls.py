@@ -90,6 +90,34 @@ def watchers(start: Start, run: Run) -> None:
     assert seen == list(pairs.values())
 
 
+def resumed_watchers(run: Run) -> None:
+    pairs = run.pairs()
+    with node() as member:
+        put_in_txns(member, pairs.items())
+        with run.timed():
+            seen = [next(iter(member.watch(key, start_revision=1))) for key in pairs]
+    assert [event.value for event in seen] == list(pairs.values())
+
+
+def compactions(run: Run) -> None:
+    pairs = run.pairs()
+    with node() as member:
+        with run.timed():
+            for key, value in pairs.items():
+                member.compact(member.put(key, value))
+        assert len(member.backend) == run.size
+
+
+def queue(run: Run) -> None:
+    """Put a key, find it as the first of its prefix, and delete it."""
+    pairs = run.pairs()
+    with node() as member, run.timed():
+        for key, value in pairs.items():
+            member.put(key, value)
+            [first] = member.range(PREFIX, prefix=True, limit=1).kvs
+            assert member.delete(first.key) == 1
+
+
 def restart(start: Start, run: Run) -> None:
     with start() as member:
         put_in_txns(client_of(member), run.pairs().items())
@@ -115,6 +143,27 @@ ROWS = [
         for name, work, unit, size, _ in _JOBS
     ),
     Row("ToyNode: restart", partial(restart, node), 2000, "keys"),
+    Row(
+        "ToyNode: watchers that resume one after another",
+        resumed_watchers,
+        40,
+        "watchers and keys",
+        note="As in etcd, each catch-up reads all revisions since its start",
+    ),
+    Row(
+        "ToyNode: a compaction after each put",
+        compactions,
+        60,
+        "keys",
+        note="As in etcd, each compaction visits every key",
+    ),
+    Row(
+        "ToyNode: a queue that is never compacted",
+        queue,
+        150,
+        "keys",
+        note="As in etcd, a range passes over the deleted keys until a compaction",
+    ),
     *(
         Row(
             f"Server: {name}",

@@ -11,6 +11,7 @@ from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
 import miniet
+from features.interfaces import etcd_binary
 from features.row import PREFIX, Row, Run, key_count, put_in_txns
 from features.serving import ETCD, MINIET, serving, stored
 from miniet.client import EtcdClient
@@ -109,7 +110,7 @@ def predict(run: Run) -> None:
     workload = f"--puts={run.size}", f"--keys={1 + run.size // 10}"
     with run.timed():
         text = output("predict", *workload, "--compact", "--defragment", "--limit")
-    assert "Predicted live heap" in text
+    assert "container memory limit" in text
 
 
 def check(run: Run) -> None:
@@ -122,8 +123,9 @@ def check(run: Run) -> None:
 
 
 def lab(run: Run) -> None:
+    options = f"--scale={run.size / 100}", f"--target={etcd_binary()}", "--out=out"
     with run.timed():
-        output("lab", "run", "tree-index", f"--scale={run.size / 1000}", "--out=out")
+        output("lab", "run", "leases", *options)
     assert Path("out/run.json").stat().st_size
 
 
@@ -157,6 +159,12 @@ ROWS = [
     Row("`convert_etcd_data`: etcd directory", convert, KEYS, "keys"),
     Row("`miniet trace`", trace, 100, "puts"),
     Row("`miniet predict`: a workload", predict, 100_000, "puts"),
-    Row("`miniet check compaction`", check, 1, "histories"),
-    Row("`miniet lab run tree-index`", lab, 5, "thousandths of its load"),
+    Row(
+        "`miniet check compaction`",
+        check,
+        1,
+        "histories",
+        note="Starts a process for each history, and for each restart in it",
+    ),
+    Row("`miniet lab run leases`: etcd", lab, 1, "% of its load"),
 ]

@@ -108,6 +108,7 @@ _JOBS = (
     ("unreachable, then a get", outages, 2, "outages"),
     ("memory_budget around a load", budget, 500, "keys"),
 )
+_NOTES = {inspections: "Finds up to 20,000 records in the file without mapping them"}
 
 ROWS = [
     *(
@@ -123,8 +124,8 @@ ROWS = [
         for kind, start in SERVERS.items()
     ),
     *(
-        Row(f"{kind}: {name}", partial(work, start), size, unit)
-        for name, work, size, unit in _JOBS
+        Row(f"{kind}: {name}", partial(work, start), n, unit, note=_NOTES.get(work, ""))
+        for name, work, n, unit in _JOBS
         for kind, start in SERVERS.items()
     ),
     Row("Server: `diagnose()`", diagnose, 2000, "keys"),

@@ -6,6 +6,7 @@ this process reads the CPU time and memory of the worker and all its descendants
 
 import multiprocessing
 import os
+import signal
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -51,17 +52,21 @@ def measure(work: Work, size: int, seed: int, shared: Path) -> Cost:
         except EOFError:
             cost = None
         except BaseException:
-            worker.kill()
+            _kill(worker.pid)
             raise
         finally:
             worker.join(TIMEOUT_S)
-            worker.kill()
+            if worker.is_alive():
+                _kill(worker.pid)
     if cost is None or worker.exitcode != 0:
         raise FailedError(f"failed at size {size:,}")
     return cost
 
 
 def _work(work: Work, run: Run) -> None:
+    # A shell's background job ignores SIGINT, and its children would inherit that.
+    # Some rows end their command with that signal.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     os.chdir(run.directory)
     work(run)
 
@@ -109,6 +114,12 @@ def _family(pid: int) -> list[int]:
                 for child in children.split():
                     found += _family(int(child))
     return found
+
+
+def _kill(worker: int) -> None:
+    for pid in _family(worker):
+        with suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGKILL)
 
 
 def _peaks(worker: int) -> dict[int, int]:

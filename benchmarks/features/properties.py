@@ -15,7 +15,7 @@ from features.row import PREFIX, Row, Run
 from miniet import Server
 from miniet.client import ClientError, CompactedError
 from miniet.testing import check_cache, check_history, histories
-from miniet.testing.api import Compact, DeleteRange, Put, Range
+from miniet.testing.api import Compact, DeleteRange, Put, Range, Watch
 
 PLAYED = 3
 _WRITES = st.lists(
@@ -87,16 +87,15 @@ def play_many(start: Start, run: Run) -> None:
     drawn: list[Any] = []
     for_examples(histories(), 1 + PLAYED, run, drawn.append)
 
-    def play(history: Any) -> None:
+    def play(history: Any) -> int:
         with start() as member:
-            played: list[int] = []
-            check_history(history, member, after=played.append)
-        assert len(played) == len(history)
+            check_history(history, member)
+            return client_of(member).revision()
 
     play(drawn.pop(0))  # imports the modules
     with run.timed():
-        for history in drawn * run.size:
-            play(history)
+        revisions = [play(history) for history in drawn * run.size]
+    assert max(revisions) > 1
 
 
 def written_history(run: Run) -> list[Any]:
@@ -115,13 +114,22 @@ def written_history(run: Run) -> list[Any]:
     return history
 
 
-def play_long(start: Start, run: Run) -> None:
-    history, played = written_history(run), []
+def watched_history(run: Run) -> list[Any]:
+    """Return puts of new keys, each with a watch that replays it, and a compaction."""
+    history: list[Any] = []
+    for revision, (key, value) in enumerate(run.pairs().items(), 2):
+        history += Put(key, value), Watch(key, start_revision=revision)
+    return [*history, Compact(run.size)]
+
+
+def play_long(start: Start, write: Callable[[Run], list[Any]], run: Run) -> None:
+    history = write(run)
     with start() as member:
         check_history([Put("warm-up")], member)
-    with start() as member, run.timed():
-        check_history(history, member, after=played.append)
-    assert len(played) == len(history)
+    with start() as member:
+        with run.timed():
+            check_history(history, member)
+        assert client_of(member).revision() > history[-1].revision
 
 
 @contextmanager
@@ -193,11 +201,23 @@ ROWS = [
     *(
         Row(
             f"`check_history`: a long history, {kind}",
-            partial(play_long, start),
+            partial(play_long, start, written_history),
             100,
             "requests",
         )
         for kind, start in {**_MEMBERS, "Server process": process}.items()
     ),
-    Row("`check_cache`", cache, 20, "requests"),
+    Row(
+        "`check_history`: a watch for each key, ToyNode",
+        partial(play_long, node, watched_history),
+        200,
+        "keys",
+    ),
+    Row(
+        "`check_cache`",
+        cache,
+        20,
+        "requests",
+        note="Waits for the cache to reconnect after about every fifth request",
+    ),
 ]

@@ -82,7 +82,13 @@ _VIEWS = {
 
 ROWS = [
     *(
-        Row(f"ToyNode view: {verb} `{name}`", partial(work, fill), 400, "items")
+        Row(
+            f"ToyNode view: {verb} `{name}`",
+            partial(work, fill),
+            400,
+            "items",
+            note="Sorts the heap" if (work, fill) == (iterate, lease_heap) else "",
+        )
         for name, fill in _VIEWS.items()
         for verb, work in ((f"{PASSES} loops over", iterate), ("index", index))
     ),
