@@ -148,21 +148,21 @@ ROWS = [
         resumed_watchers,
         40,
         "watchers and keys",
-        note="As in etcd, each catch-up reads all revisions since its start",
+        note="Each catch-up reads all revisions since its start",
     ),
     Row(
         "ToyNode: a compaction after each put",
         compactions,
         60,
         "keys",
-        note="As in etcd, each compaction visits every key",
+        note="Each compaction visits every key",
     ),
     Row(
         "ToyNode: a queue that is never compacted",
         queue,
         150,
         "keys",
-        note="As in etcd, a range passes over the deleted keys until a compaction",
+        note="A range passes over the deleted keys until a compaction",
     ),
     *(
         Row(

@@ -5,7 +5,7 @@ import sys
 from functools import partial
 from pathlib import Path
 
-from features.interfaces import etcd_binary
+from features.interfaces import etcd_binary, real_etcd
 from features.row import Alternative, Row, Run
 
 _TESTS = """
@@ -24,6 +24,19 @@ def test_watch_sees_leased_puts({fixture}, number):
         for value in values:
             client.put(f"/app/{{draw.randrange(1000)}}", value, lease=lease)
         assert [next(events).value for _ in values] == values
+"""
+_RUNNING = """
+from types import SimpleNamespace
+
+import pytest
+
+from miniet.client import EtcdClient
+
+
+@pytest.fixture(scope="session")
+def running():
+    with EtcdClient("{endpoint}") as client:
+        yield SimpleNamespace(client=lambda: client)
 """
 
 
@@ -48,6 +61,13 @@ def tests_on_etcd(run: Run) -> None:
     tests("etcd", run, "-o", f"etcd_binary={etcd_binary()}")
 
 
+def tests_on_a_running_etcd(run: Run) -> None:
+    """Run the same tests on one etcd that is neither started nor reset for them."""
+    with real_etcd() as etcd:
+        Path("conftest.py").write_text(_RUNNING.format(endpoint=etcd.endpoint))
+        tests("running", run)
+
+
 ROWS = [
     Row(
         "pytest: `etcd`, a watch and ten leased puts in each test",
@@ -55,6 +75,13 @@ ROWS = [
         20,
         "tests",
         Alternative("a new etcd for each", tests_on_etcd, is_sampled=True),
+    ),
+    Row(
+        "pytest: `etcd`, the same tests beside an etcd that needs no startup",
+        partial(tests, "etcd"),
+        20,
+        "tests",
+        Alternative("one running etcd, never reset", tests_on_a_running_etcd),
     ),
     Row("pytest: `etcd` with `etcd_process`", tests_in_a_process, 5, "tests"),
     Row("pytest: `etcd_factory`", partial(tests, "etcd_factory"), 3, "tests"),

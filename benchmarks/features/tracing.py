@@ -37,8 +37,8 @@ def trace(etcd: Any) -> Iterator[None]:
 
 
 @contextmanager
-def plain_tracemalloc(_: Any) -> Iterator[None]:
-    tracemalloc.start(4)
+def plain_tracemalloc(_: Any, frame_count: int = 4) -> Iterator[None]:
+    tracemalloc.start(frame_count)
     yield
     assert tracemalloc.get_traced_memory()[0] > 0
     tracemalloc.stop()
@@ -167,6 +167,17 @@ ROWS = [
     _row("one put", puts, 1, "puts"),
     _row("one put, as the first trace", puts, 1, "puts", is_first=True),
     _row("many puts", puts, 200, "puts"),
+    Row(
+        "`trace_memory`: the same puts, beside tracemalloc's default",
+        partial(traced, trace, thread, puts),
+        200,
+        "puts",
+        Alternative(
+            "tracemalloc with one frame",
+            partial(traced, partial(plain_tracemalloc, frame_count=1), thread, puts),
+        ),
+        note="Attributing a library's allocations to their structure needs four frames",
+    ),
     _row("puts of 100 kB", large_puts, 10, "puts"),
     _row("txns", txns, 300, "keys"),
     _row(f"{LISTING_CLIENTS} clients list values of 100 kB", lists, 5, "keys"),

@@ -30,6 +30,13 @@ def revisions(node: ToyNode, pairs: dict[str, bytes]) -> tuple[Any, Sequence[Any
     return node.key_index["hot"], range(len(pairs))
 
 
+def generations(node: ToyNode, pairs: dict[str, bytes]) -> tuple[Any, Sequence[Any]]:
+    for value in [*pairs.values()][::2]:
+        node.put("lock", value)
+        node.delete("lock")
+    return node.key_index["lock"], range(len(node.key_index["lock"]))
+
+
 def backend(node: ToyNode, pairs: dict[str, bytes]) -> tuple[Any, Sequence[Any]]:
     return node.backend, [node.put(key, value) for key, value in pairs.items()]
 
@@ -91,6 +98,13 @@ ROWS = [
         )
         for name, fill in _VIEWS.items()
         for verb, work in ((f"{PASSES} loops over", iterate), ("index", index))
+    ),
+    Row(
+        "ToyNode view: index `key_index[key]`, deleted after each put",
+        partial(index, generations),
+        400,
+        "items",
+        note="Each index visits the key's generations, which store no positions",
     ),
     Row("ToyNode view: print the node and each view", describe, 400, "items"),
 ]
