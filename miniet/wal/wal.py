@@ -207,7 +207,7 @@ class Wal:
         """Lock a log, read it from a snapshot on, and prepare it for appending.
 
         Args:
-            at: one of `valid_snapshots`, or index 0 for the whole log.
+            at: a snapshot that the log has recorded, or index 0 for the whole log.
             sync, on_fsync, segment_bytes: as in `create`.
         Returns:
             the log and its contents; the log keeps none of the entries.
