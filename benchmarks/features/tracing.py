@@ -3,7 +3,7 @@
 import tracemalloc
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -177,6 +177,16 @@ ROWS = [
             partial(traced, partial(plain_tracemalloc, frame_count=1), thread, puts),
         ),
         note="Attributing a library's allocations to their structure needs four frames",
+    ),
+    *(
+        Row(
+            f"`trace_memory`: {block.__name__}, beside no tracing",
+            partial(traced, trace, thread, block),
+            size,
+            "keys",
+            Alternative("untraced", partial(traced, nullcontext, thread, block)),
+        )
+        for block, size in ((puts, 200), (txns, 300))
     ),
     _row("puts of 100 kB", large_puts, 10, "puts"),
     _row("txns", txns, 300, "keys"),
