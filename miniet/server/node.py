@@ -489,6 +489,7 @@ class MemberServer:
             from miniet.server.member.memory import MemoryReader
 
             assert self._baseline is not None
+            clients = self._grpc.clients
             self._memory = MemoryReader(
                 self.config,
                 self._member,
@@ -496,7 +497,7 @@ class MemberServer:
                 self._switch,
                 self._baseline,
                 path=self._member.backend.path,
-                clients=self._grpc.clients,
+                count_connections=lambda: clients.count,
                 is_durable=self._member.temporary_directory is None,
             )
         return self._memory

@@ -28,7 +28,6 @@ from miniet.server.rpc.rpc_errors import CallError, Code
 from miniet.server.rpc.statistics import ServerStatistics
 from miniet.server.rpc.workers import in_thread
 from miniet.server.settings.config import FIELD_OF_FLAG, Config
-from miniet.server.transport.clients import Clients
 
 FRAME_COUNT_MAX = 100
 """Most stack frames per traced block that a client may request; each slows tracing."""
@@ -113,7 +112,7 @@ class MemoryReader:
         config: the settings of the server.
         baseline: resolves to the process's memory before the first request.
         path: the backend's file.
-        clients: the connections of the client port.
+        count_connections: returns the number of open client connections.
         is_durable: False if the server is memory-only.
     """
 
@@ -126,7 +125,7 @@ class MemoryReader:
         baseline: asyncio.Future[ProcessMemory | None],
         *,
         path: os.PathLike[str],
-        clients: Clients,
+        count_connections: Callable[[], int],
         is_durable: bool,
     ) -> None:
         self._release = config.emulate
@@ -135,7 +134,7 @@ class MemoryReader:
         self._driver = driver
         self._switch = switch
         self._path = path
-        self._clients = clients
+        self._count_connections = count_connections
         # One capture at a time, because two concurrent forked children would only be
         # slower.
         self._reading = asyncio.Lock()
@@ -278,7 +277,7 @@ class MemoryReader:
 
     def _counts(self) -> Counts:
         statistics = self._member.statistics()
-        return Counts.of(statistics, connection_count=self._clients.count)
+        return Counts.of(statistics, connection_count=self._count_connections())
 
     def _read(
         self, new_peak: bool, read_traced: Callable[[], Traced]
