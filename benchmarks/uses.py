@@ -55,10 +55,11 @@ def parse_arguments() -> argparse.Namespace:
 
 def select_rows(texts: list[str]) -> list[Row]:
     rows = [row for name in MODULES for row in import_module(f"features.{name}").ROWS]
+    texts = [text.lower() for text in texts or [""]]
     for text in texts:
-        if not any(text in row.name for row in rows):
+        if not any(text in row.name.lower() for row in rows):
             sys.exit(f"no row's name contains {text!r}; --list prints the names")
-    return [row for row in rows if not texts or any(t in row.name for t in texts)]
+    return [row for row in rows if any(text in row.name.lower() for text in texts)]
 
 
 def prepare_package() -> Path:

@@ -59,7 +59,7 @@ def measure(work: Work, size: int, seed: int, shared: Path) -> Cost:
             if worker.is_alive():
                 _kill(worker.pid)
     if cost is None or worker.exitcode != 0:
-        raise FailedError(f"failed at size {size:,}")
+        raise FailedError(f"failed at size {size:,}; see the traceback on stderr")
     return cost
 
 

@@ -55,7 +55,7 @@ class WatchStream:
         self._requests = requests
         self._error_of = error_of
         self._timeout_s = timeout_s
-        self._watchdog: Watchdog | None = None  # started by the first `next`
+        self._watchdog: Watchdog | None = None  # started by the first timed wait
         self._events: deque[Event] = deque()
         self.watcher_count = requests.qsize()
         self._closer = closer or Closer()
@@ -96,15 +96,20 @@ class WatchStream:
             raise ClientError(f"the watch was cancelled: {response.cancel_reason}")
         self._events.extend(map(event_of, response.events))
 
-    def _receive_in_time(self) -> rpc_pb2.WatchResponse:
-        self._watchdog = self._watchdog or Watchdog(self._call, self._timeout_s)
+    def _receive_in_time(
+        self, problem: str = "no watch event arrived"
+    ) -> rpc_pb2.WatchResponse:
+        if self._watchdog is None:
+            with self._closer:
+                self._watchdog = Watchdog(self._call, self._timeout_s)
         try:
             self._watchdog.begin_wait(self._call)
             return self.receive()
         except ClientError:
             if not self._watchdog.has_fired:
                 raise
-            message = f"no watch event arrived within {self._timeout_s:g} s"
+            self._watchdog.has_fired = False  # later calls report the ended stream
+            message = f"{problem} within {self._timeout_s:g} s"
             raise ClientError(message, "DEADLINE_EXCEEDED") from None
         finally:
             self._watchdog.end_wait()
@@ -113,16 +118,21 @@ class WatchStream:
         """Read responses until the server has created every watcher.
 
         Raises:
-            ClientError: a watcher was refused, or the stream has ended.
+            ClientError: a watcher was refused, the stream has ended, or the server was
+                silent for the client's timeout.
         """
         created = 0
         while created < self.watcher_count:
-            response = self.receive()
+            response = self._receive_in_time("the server did not create the watcher")
             if response.canceled:
                 raise ClientError(
                     f"the server refused to create a watcher: {response.cancel_reason}"
                 )
             created += response.created
+        if self._watchdog:  # a stream that nobody iterates over needs no such thread
+            with self._closer:
+                self._watchdog.stop()
+            self._watchdog = None
 
     def receive(self) -> rpc_pb2.WatchResponse:
         """Wait for the next WatchResponse and return it."""

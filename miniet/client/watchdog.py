@@ -13,7 +13,7 @@ class Watchdog:
     """Cancels a call when one wait for a response takes longer than `timeout_s`.
 
     One thread serves all waits, because starting a thread takes longer than receiving a
-    response. The thread ends with the call.
+    response. The thread ends with the call, or at `stop`.
 
     has_fired: whether the call was cancelled for that reason.
     """
@@ -24,9 +24,9 @@ class Watchdog:
         # The call and the deadline, during a wait. At other times this object must not
         # refer to the call, because grpcio cancels a call that nobody refers to.
         self._wait: tuple[Any, float] | None = None
-        ended = threading.Event()
-        if call.add_callback(ended.set):
-            threading.Thread(target=self._run, args=(ended,), daemon=True).start()
+        self._stopped = threading.Event()
+        if call.add_callback(self.stop):
+            threading.Thread(target=self._run, daemon=True).start()
 
     def begin_wait(self, call: Any) -> None:
         """Cancel `call` after the timeout, unless `end_wait` comes first."""
@@ -36,8 +36,12 @@ class Watchdog:
         """Withdraw the deadline of `begin_wait`."""
         self._wait = None
 
-    def _run(self, ended: threading.Event) -> None:
-        while not ended.wait(self._check()):
+    def stop(self) -> None:
+        """End the thread."""
+        self._stopped.set()
+
+    def _run(self) -> None:
+        while not self._stopped.wait(min(self._check(), threading.TIMEOUT_MAX)):
             pass
 
     def _check(self) -> float:

@@ -65,6 +65,7 @@ print(step)
         ("client.put_all([(b'a', b'1')] * 3)", "returned"),
         ("client.result(client.begin_range(b'a'))", "returned"),
         ("client.get('a')", "closed"),
+        ("client.watch('a')", "returned"),
         ("_Stream(Mock(), client, 1).close()", "returned"),
         ("PendingEvents(client, []).cancel()", "returned"),
     ],

@@ -7,6 +7,7 @@ from contextlib import suppress
 import pytest
 
 from miniet.client import ClientError, EtcdClient, watchdog
+from miniet.client.watch import watcher_of
 from miniet.embedded.cluster.ports import free_ports
 from tests.support.binaries import find_binary
 from tests.support.served import wait_until
@@ -57,6 +58,31 @@ def test_reading_more_events_starts_no_more_threads(etcd, monkeypatch):
         assert next(events).revision == revisions[0]
         monkeypatch.setattr(threading.Thread, "start", None)
         assert [next(events).revision for _ in range(4)] == revisions[1:]
+
+
+def test_creating_a_watcher_times_out_on_a_silent_server(etcd):
+    with (
+        EtcdClient(etcd.endpoint, timeout_s=0.05) as client,
+        etcd.holding_calls("Watch"),
+        pytest.raises(ClientError, match="did not create the watcher") as raised,
+    ):
+        client.watch("a")
+    assert raised.value.code == "DEADLINE_EXCEEDED"
+
+
+def test_only_the_first_error_of_a_watch_reports_the_timeout(etcd):
+    with EtcdClient(etcd.endpoint, timeout_s=0.05) as client:
+        events = client.watch([watcher_of(b"a")])
+        for code in ("DEADLINE_EXCEEDED", "CANCELLED"):
+            with pytest.raises(ClientError) as raised:
+                next(events)
+            assert raised.value.code == code
+
+
+def test_watch_accepts_an_infinite_timeout(etcd):
+    revision = etcd.client().put("a")
+    with EtcdClient(etcd.endpoint, timeout_s=float("inf")) as client:
+        assert next(client.watch("a", start_revision=revision)).revision == revision
 
 
 class Call:

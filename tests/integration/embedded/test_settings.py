@@ -6,6 +6,7 @@ import pytest
 
 import miniet
 from miniet.client import ClientError, CompactedError, Credentials, EtcdClient
+from miniet.client.watch import watcher_of
 
 
 def test_server_still_uses_an_ephemeral_port_when_another_setting_is_changed():
@@ -106,7 +107,7 @@ def test_client_watch_raises_on_a_compacted_revision_or_a_timeout(frozen):
         EtcdClient(frozen.endpoint, timeout_s=0.05) as client,
         pytest.raises(ClientError, match="no watch event"),
     ):
-        next(client.watch("a"))
+        next(client.watch([watcher_of(b"a")]))  # does not wait for the creation
 
 
 @pytest.mark.extended
