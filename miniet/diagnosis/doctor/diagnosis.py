@@ -174,7 +174,7 @@ class Diagnosis:
             "memory_limit_after_remedies": to_json(self.limit_after_remedies),
             "memory_limit_for_startup_bytes": self.startup_limit_bytes,
             "notes": list(self.notes),
-            "timeline": to_json(replace(self.timeline, points=[*self.timeline.points])),
+            "timeline": to_json(self.timeline),
         }
 
 

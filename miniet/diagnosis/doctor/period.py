@@ -23,14 +23,7 @@ from miniet.diagnosis.doctor.findings.container import unreclaimable_bytes
 from miniet.diagnosis.doctor.ledger import Ledger
 from miniet.diagnosis.doctor.moments import OPEN_ENDED, Run, explained, runs_of
 from miniet.diagnosis.doctor.thresholds import HEALTHY_LOG_BYTES, RISE_BYTES_MIN
-from miniet.diagnosis.doctor.timeline import (
-    Event,
-    EventKind,
-    Forecast,
-    LazyPoints,
-    Point,
-    Timeline,
-)
+from miniet.diagnosis.doctor.timeline import Event, EventKind, Forecast, Point, Timeline
 from miniet.diagnosis.evidence import series
 from miniet.diagnosis.evidence.model import History
 from miniet.memory.parts import Part
@@ -221,18 +214,16 @@ class Period:
             point = Point(present.capture.time_s, present.ledger, database)
             return Timeline(points=[point])
         steps = self._steps()
-
-        def point_at(index: int) -> Point:
-            if index == len(steps) - 1:
-                return Point(self._end_s, present.ledger, database)
-            run, n = steps[index]
-            ledger = self._case(run, n).ledger
-            return Point(run.times[n], ledger, _database_bytes(run.samples[n]))
-
+        points = [
+            Point(
+                run.times[n], self._case(run, n).ledger, _database_bytes(run.samples[n])
+            )
+            for run, n in steps[:-1]
+        ]
         events = [*self._events(), *_changes([run.samples[n] for run, n in steps])]
         forecasts = (self.memory_forecast, self.database_forecast)
         return Timeline(
-            points=LazyPoints(len(steps), point_at),
+            points=[*points, Point(self._end_s, present.ledger, database)],
             events=sorted(events, key=lambda event: event.time_s),
             forecasts=list(filter(None, forecasts)),
             summary=self._summary(),

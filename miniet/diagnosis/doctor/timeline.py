@@ -3,11 +3,9 @@
 Times are seconds since 1970. A single moment is a timeline with one point.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import StrEnum
-from functools import cache
-from typing import Any
 
 from miniet.diagnosis.doctor.ledger import Ledger
 
@@ -19,34 +17,6 @@ class Point:
     time_s: float
     ledger: Ledger
     database_bytes: int | None = None
-
-
-class LazyPoints(Sequence[Point]):
-    """Points that are computed when first read; compared and pickled as a list.
-
-    Their ledgers cost more than the rest of a diagnosis, and few reports show them.
-    """
-
-    def __init__(self, count: int, point_at: Callable[[int], Point]) -> None:
-        self._indexes = range(count)
-        self._point_at = cache(point_at)
-
-    def __len__(self) -> int:
-        return len(self._indexes)
-
-    def __getitem__(self, index: int | slice) -> Any:
-        if isinstance(index, slice):
-            return [*map(self._point_at, self._indexes[index])]
-        return self._point_at(self._indexes[index])
-
-    def __eq__(self, other: object) -> bool:
-        return list(self) == other
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return list, (self[:],)
-
-    def __repr__(self) -> str:
-        return repr(self[:])
 
 
 class EventKind(StrEnum):

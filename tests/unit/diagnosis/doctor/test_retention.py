@@ -24,6 +24,8 @@ from tests.unit.diagnosis.doctor.members import (
 
 ALARM = 'etcd_debugging_server_alarms{alarm_type="NOSPACE",server_id="1"}'
 
+pytestmark = pytest.mark.usefixtures("short_timeline")
+
 
 def scrape(quota_mib, uptime_s, *, share=1.0, flags=None):
     """Return a member whose history took `share` of its quota in `uptime_s`."""

@@ -15,6 +15,8 @@ from tests.unit.diagnosis.doctor.test_retention import ALARM
 SEEDS = range(150)
 FORECAST = re.compile("has room for|peak write rate")
 
+pytestmark = pytest.mark.usefixtures("short_timeline")
+
 
 @dataclass
 class Member:
