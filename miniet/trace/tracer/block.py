@@ -76,11 +76,10 @@ async def trace_memory(
     server._check_running()
     block, reader = Block(server, holds, has_own_process), server._memory_reader()
     await block.settle("the start")
-    was_tracing = tracemalloc.is_tracing()
     try:
         await reader.set_tracing(True, holder=block)
         with ExitStack() as hooks:
-            handle = await block.begin(hooks, was_tracing=was_tracing)
+            handle = await block.begin(hooks)
             if not only_marks:
                 block.observe()
             try:
@@ -112,16 +111,11 @@ class Block:
         self._lagged_at: list[str] = []
         self._has_settled = False
 
-    async def begin(self, hooks: ExitStack, *, was_tracing: bool) -> Handle:
+    async def begin(self, hooks: ExitStack) -> Handle:
         """Measure the server at the start of the trace, and return a `Handle`.
 
         The handle's methods work until `hooks` is closed.
-
-        Args:
-            was_tracing: whether tracemalloc was on before this trace. If not, it has
-                seen none of the existing garbage, so that need not be collected.
         """
-        _collect_garbage(only_free_lists=not was_tracing)
         start = await self._read_end()
         self._activity = activity = Activity(
             self._member, start.sizes.counts, lambda: self._sampler.elapsed_s()
@@ -166,7 +160,6 @@ class Block:
         sampler.tick()
         self._hooks.close()
         end_s, usage = sampler.elapsed_s(), self._activity.finish()
-        _collect_garbage()
         end = await self._read_end()
         before, after = start.sizes.traced, end.sizes.traced
         if not (before and after and before.since_s == after.since_s):
@@ -252,6 +245,7 @@ class Block:
 
     async def _read_end(self) -> TraceEnd:
         end, reader = TraceEnd(), self._server._memory_reader()
+        _collect_garbage()
         end.sizes = await reader.capture(read_traced=end.read_traced)
         return end
 
@@ -278,24 +272,14 @@ class Block:
         return self._server._is_serving and self._server._member is self._member
 
 
-def _collect_garbage(*, only_free_lists: bool = False) -> None:
+def _collect_garbage() -> None:
     """Collect garbage, so that no component is charged for unreferenced objects.
 
     A collection empties Python's free lists, but not asyncio's free list of 255 future
     iterators. So first reuse all of those iterators. tracemalloc then attributes them
     to this function instead of to a component.
-
-    Args:
-        only_free_lists: skip the search for garbage, which visits every object in the
-            process.
     """
     future = asyncio.get_running_loop().create_future()
     iterators = [iter(future) for _ in range(255)]
     del iterators
-    with ExitStack() as frozen:
-        # A collection skips frozen objects. If the program has frozen some itself,
-        # leave them alone: `gc.unfreeze` would undo that.
-        if only_free_lists and not gc.get_freeze_count():
-            frozen.callback(gc.unfreeze)
-            gc.freeze()
-        gc.collect()
+    gc.collect()

@@ -13,6 +13,7 @@ import re
 import subprocess
 import sys
 import tracemalloc
+import weakref
 from contextlib import ExitStack, contextmanager
 from itertools import islice
 
@@ -444,35 +445,16 @@ def test_trace_does_not_count_collectable_garbage():
     assert totals[0] == pytest.approx(totals[1], rel=0.1)
 
 
-GARBAGE_BEFORE_A_TRACE = """
-import gc, weakref, miniet
-
-class Cycle:
-    pass
-
-def survives(*, is_frozen=False):
-    cycle = Cycle()
-    cycle.itself, garbage = cycle, weakref.ref(cycle)
-    if is_frozen:
-        gc.freeze()
-    del cycle
-    with etcd.trace_memory():
-        inside = garbage() is not None
-    return inside, garbage() is not None
-
-gc.disable()
-with miniet.Server() as etcd:
-    assert survives() == (True, False)
-    with etcd.trace_memory():
-        assert survives() == (False, False)
-    assert survives(is_frozen=True) == (True, True)
-"""
-
-
-@pytest.mark.extended
-def test_start_of_a_trace_collects_only_garbage_that_may_be_traced():
-    """This needs a process of its own, because the test suite has frozen objects."""
-    subprocess.run([sys.executable, "-c", GARBAGE_BEFORE_A_TRACE], check=True)
+def test_garbage_from_before_a_trace_is_finalized_at_its_start():
+    """Otherwise a forgotten watch would stay open, and its backlog count as growth."""
+    with miniet.Server() as etcd:
+        cycle = [etcd.client().watch("key")]
+        cycle.append(cycle)
+        watch = weakref.ref(cycle[0])
+        gc.collect()  # moves it to the oldest generation
+        del cycle
+        with etcd.trace_memory():
+            assert watch() is None
 
 
 @pytest.mark.extended
