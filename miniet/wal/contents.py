@@ -75,7 +75,7 @@ def read_log(
 
 
 def valid_snapshots(
-    directory: str | os.PathLike[str], since: int | None = None
+    directory: str | os.PathLike[str], since: int = 0
 ) -> list[WalSnapshot]:
     """Return the snapshots at which the log may be opened, oldest first.
 
@@ -83,14 +83,13 @@ def valid_snapshots(
     file that matches one of them, and open the log at that snapshot.
 
     Args:
-        since: log index; segments that end before it are not read. None: read all.
+        since: log index; segments that end before it are not read.
     Raises:
         WalMissingError, WalDamagedError: as `Wal.open`.
     """
     path = Path(directory)
     names = list_segments(path)
-    first_index = names[0].first_index if since is None else since
-    names = segments_from(names, first_index, path)
+    names = segments_from(names, max(since, names[0].first_index), path)
     reader = RecordReader([path / str(name) for name in names])
     found: list[WalSnapshot] = []
     commit = 0

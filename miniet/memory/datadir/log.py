@@ -163,7 +163,7 @@ class LogCounter:
                 if at in valid_snapshots(self._directory, at.index):
                     return at
             except WalMissingError:
-                continue  # the log begins after this snapshot, or has a gap
+                continue  # the log has a gap after this snapshot
             except WalDamagedError:
                 # Use this snapshot anyway; `read_log` will report the damaged WAL.
                 return at

@@ -578,8 +578,8 @@ def _read_log(
         try:
             wal, contents = open_wal(directory, at)
         except DataError:
-            # `valid_snapshots` reads the whole log, so call it only after a failure.
-            if at in valid_snapshots(directory):
+            # `valid_snapshots` reads the log again, so call it only after a failure.
+            if at in valid_snapshots(directory, at.index):
                 raise
             continue  # for example, a crash came between the file and its record
         if snapshot.index <= contents.hard_state.commit:

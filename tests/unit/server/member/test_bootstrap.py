@@ -128,6 +128,22 @@ def test_restart_skips_a_snapshot_that_the_log_has_not_committed(
         assert member.engine.raft_storage.snapshot().index == newest
 
 
+def test_torn_write_is_repaired_despite_damage_before_the_snapshot(
+    tmp_path: Path,
+) -> None:
+    newest = write_history(tmp_path)[-1]
+    first, *_, last = sorted(tmp_path.glob("member/wal/*.wal"))
+    damaged = bytearray(first.read_bytes())
+    damaged[1500] ^= 1
+    first.write_bytes(damaged)
+    written = last.read_bytes().rstrip(b"\0")
+    written += bytes(-len(written) % 8)
+    last.write_bytes(written + (896).to_bytes(8, "little") + b"\x08\x02torn")
+    with closing(build(tmp_path)) as member:
+        assert member.engine.raft_storage.snapshot().index == newest
+    assert [*tmp_path.glob("member/wal/*.broken")]
+
+
 def test_restart_skips_a_snapshot_file_of_another_history(tmp_path: Path) -> None:
     newest = write_history(tmp_path)[-1]
     with closing(build(tmp_path)) as member:
