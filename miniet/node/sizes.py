@@ -30,6 +30,7 @@ def sizes_of(
 ) -> NodeSizes:
     """Measure a node, and estimate the heap of etcd `release` for the same contents."""
     check_can_measure()
+    watchers.drop_lookups()  # reading the watchers must not change their size
     gc.collect()  # measure only what is still in use
     is_shared = member_count() > 1  # tracemalloc cannot tell the members apart
     sizes = named_sizes(whole_bytes(counts)) if is_shared else traced_sizes()

@@ -98,7 +98,8 @@ class WatchRegistry(ABC):
             self._listed = list(self)
         return self._listed
 
-    def _drop_lookups(self) -> None:
+    def drop_lookups(self) -> None:
+        """Free the tables that speed up `[]` and `in`; the next use rebuilds them."""
         self._listed = self._first_by_key = None
 
     @property

@@ -234,13 +234,13 @@ class WatchableStore(WatchRegistry):
 
     def add_watcher(self, watcher: Watcher) -> None:
         """Add a new watcher; called by its stream."""
-        self._drop_lookups()
+        self.drop_lookups()
         watcher.min_revision = watcher.start_revision or self.current_revision + 1
         self._settle(watcher)
 
     def remove_watchers(self, watchers: Iterable[Watcher]) -> None:
         """Remove watchers in any state; called by their stream."""
-        self._drop_lookups()
+        self.drop_lookups()
         for watcher in watchers:
             self._move(watcher, WatcherChange.CANCEL)
 

@@ -56,6 +56,12 @@ for step in count():
                 watch.receive()
 print(step)
 """
+FIRST_EVENT = """
+sys.setprofile(None)
+events = client.watch("a", start_revision=client.put("a"))
+interrupt_at(step)
+next(events)
+"""
 
 
 @pytest.mark.extended
@@ -66,6 +72,7 @@ print(step)
         ("client.result(client.begin_range(b'a'))", "returned"),
         ("client.get('a')", "closed"),
         ("client.watch('a')", "returned"),
+        pytest.param(FIRST_EVENT, "closed", id="next(watch)"),
         ("_Stream(Mock(), client, 1).close()", "returned"),
         ("PendingEvents(client, []).cancel()", "returned"),
     ],

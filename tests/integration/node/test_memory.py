@@ -36,6 +36,14 @@ def truncate_log(node):
 
 
 @pytest.mark.traced
+def test_looking_up_watchers_does_not_change_their_size(node):
+    watches = [node.watch(f"key-{number}") for number in range(300)]
+    before = node.memory()["watchers"]
+    assert node.watchers[len(watches) - 1] is node.watchers["key-299"]
+    assert node.memory()["watchers"] == before
+
+
+@pytest.mark.traced
 def test_defragmentation_shrinks_the_backend_and_truncation_frees_the_raft_log(node):
     for _ in range(20):
         revision = node.put("key", bytes(100_000))
