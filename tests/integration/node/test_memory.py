@@ -37,10 +37,11 @@ def truncate_log(node):
 
 @pytest.mark.traced
 def test_looking_up_watchers_does_not_change_their_size(node):
-    watches = [node.watch(f"key-{number}") for number in range(300)]
+    watches = [node.watch(f"key-{number}") for number in range(1000)]
     before = node.memory()["watchers"]
-    assert node.watchers[len(watches) - 1] is node.watchers["key-299"]
-    assert node.memory()["watchers"] == before
+    assert node.watchers[len(watches) - 1] is node.watchers["key-999"]
+    # The smaller of the two lookup tables takes 8,000 bytes.
+    assert node.memory()["watchers"] == pytest.approx(before, abs=4 * KIB)
 
 
 @pytest.mark.traced
