@@ -124,7 +124,9 @@ def test_keys_that_etcd_has_freed_take_no_bytes_from_the_watchers(ending):
             write_keys(etcd, "/pods/", 100, bytes(411 if ending == "restart" else 470))
 
     result = on_etcd(experiment)
-    assert mib(result, "keyIndex")[0] < 1 < 4 < mib(result, "watchers")[0]
+    # Go samples the heap at random: the watchers take 4.8 MiB, with a standard
+    # deviation of 0.25. The freed keys could claim 4 MiB of that.
+    assert mib(result, "keyIndex")[0] < 1 < 3 < mib(result, "watchers")[0]
 
 
 @pytest.mark.parametrize("has_other_client", [False, True])
