@@ -1,4 +1,4 @@
-"""`Watchdog`: limits the wait for each response of a streaming call.
+"""`Watchdog`: a timeout for each response of a gRPC stream, such as a watch.
 
 gRPC has deadlines only for whole calls.
 """
@@ -21,8 +21,9 @@ class Watchdog:
     def __init__(self, call: Any, timeout_s: float) -> None:
         self.has_fired = False
         self._timeout_s = timeout_s
-        # The call and the deadline, during a wait. At other times this object must not
-        # refer to the call, because grpcio cancels a call that nobody refers to.
+        # (gRPC call, deadline) while a reader waits for a response; otherwise None.
+        # Holding the call for longer would keep a forgotten stream open, because grpcio
+        # cancels a call when its last reference is dropped.
         self._wait: tuple[Any, float] | None = None
         self._stopped = threading.Event()
         if call.add_callback(self.stop):
@@ -45,7 +46,7 @@ class Watchdog:
             pass
 
     def _check(self) -> float:
-        """Cancel the call if it is late; return the seconds until the next check."""
+        """Cancel the gRPC call if a response is overdue; return how long to sleep."""
         if wait := self._wait:
             call, deadline_s = wait
             if (left_s := deadline_s - monotonic()) > 0:

@@ -95,7 +95,10 @@ def item(revisions: Revisions, position: int) -> tuple[int, int]:
 def select(
     parts: list[Revisions], wanted: int | slice
 ) -> tuple[int, int] | list[tuple[int, int]]:
-    """Index or slice `parts` as one list, unpacking only the wanted revisions."""
+    """Return the (main, sub) at a position, or a list of them for a slice.
+
+    Positions run through all of `parts` in order. No other revision is unpacked.
+    """
     starts = [0, *accumulate(map(len, parts))]
     offsets = range(0, starts[-1], REVISION_BYTES)
 

@@ -132,7 +132,7 @@ def encode_hard_state(state: HardState) -> bytes:
 
 
 def decode_hard_state(buffer: bytes | memoryview) -> HardState:
-    """Decode a hard state from the WAL, which may have one for every entry.
+    """Decode the term, vote and commit index of a state record in the WAL.
 
     Raises:
         ValueError: `buffer` is not a result of `encode_hard_state`.

@@ -141,7 +141,8 @@ def _source(name: str, value: object) -> str:
         return repr(value)
     if number := padded_number(value):
         return f"b'{number}'.zfill({len(value)})"
-    # A plain `\1` rejects most positions faster than a repeated one.
+    # Find up to 8 bytes that occur 64 or more times in a row. The pattern spells out
+    # the first repeat, because that searches random bytes faster than `\1{63,}`.
     if run := re.search(rb"(?s)(.{1,8}?)\1\1{62,}+", value):
         product = f"{run[1]!r} * {len(run[0]) // len(run[1])}"
         terms = repr(value[: run.start()]), product, repr(value[run.end() :])

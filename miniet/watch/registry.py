@@ -99,7 +99,10 @@ class WatchRegistry(ABC):
         return self._listed
 
     def drop_lookups(self) -> None:
-        """Free the tables that speed up `[]` and `in`; the next use rebuilds them."""
+        """Free the cached list of watchers and their map by key.
+
+        Indexing the registry, or searching it with `in`, builds them again.
+        """
         self._listed = self._first_by_key = None
 
     @property

@@ -190,9 +190,11 @@ class Watcher:
         return True
 
     def send_notice(self, revision: int, *, compact_revision: int = 0) -> bool:
-        """Queue a response without events; return False if the outbox is full.
+        """Queue a progress or compaction notice; return False if the outbox is full.
 
-        It is a compaction notice if `revision` is 0, and else a progress notification.
+        Args:
+            revision: the revision that a progress notice reports. Pass 0 to tell the
+                client instead that its history is compacted up to `compact_revision`.
         """
         notice = WatchResponse(self.watch_id, revision, canceled=not revision)
         notice.compact_revision = compact_revision
