@@ -336,7 +336,8 @@ def test_estimated_frees_are_labelled_and_close_to_the_measurement(workload):
     with miniet.Server(**settings) as etcd:
         estimated, _ = traced(workload, etcd)
     assert not measured.estimated
-    assert "~" not in str(measured)
+    # The table of keys follows a blank line, and has estimates of its own.
+    assert "~" not in str(measured).partition("\n\n")[0]
     assert component in estimated.estimated
     assert "~ -" in str(estimated)
     assert estimated[component] == pytest.approx(measured[component], rel=0.25)
