@@ -148,6 +148,7 @@ PYTHON_SUITES = {
             # Of 2020, as the package itself.
             *("protobuf==3.20.3", "tenacity==6.1.0", "hypothesis==4.56.3"),
             *("mock", "pytest", "six"),
+            "setuptools",  # provides distutils for that Hypothesis
         ),
         # Else tests of what 3.3 brought are skipped.
         {"TEST_ETCD_VERSION": "v3.6"},
