@@ -441,7 +441,7 @@ class AsyncServer(MemberServer):
         await self._settle()
         self._faults.holds.commit()
         gc.collect()  # measure only what is still in use
-        return sizes_of(await self.capture())
+        return sizes_of(await self.capture(), self._member.engine)
 
     @asynccontextmanager
     async def trace_memory(self) -> "AsyncIterator[MemoryTrace]":

@@ -3,6 +3,7 @@
 Heap sizes come from tracemalloc, and the backend's size from the OS.
 """
 
+import textwrap
 import tracemalloc
 from collections import Counter
 from collections.abc import Iterable, Mapping
@@ -25,10 +26,6 @@ _PLACES = {
     "backend": "file",
     "mapped backend": "resident part of the file",
 }
-_SHARED_PROCESS = (
-    "The heap is estimated from counts, because another node or server is alive in\n"
-    "this process. A variable or a notebook's output keeps even a closed node alive."
-)
 # The constructors of `Sizes` and its subclasses must work with only this argument,
 # because `dataclasses.asdict` copies a dict by calling its class with only the items.
 _Items = dict[str, int] | Iterable[tuple[str, int]]
@@ -71,24 +68,29 @@ class NodeSizes(Sizes):
 
     etcd: the estimated bytes of the four heap structures in etcd, under the same names.
     is_estimate: whether its own heap sizes come from its counts, not from tracemalloc.
+        The printed table then ends with the reason.
     """
 
     def __init__(
         self,
         own: _Items = (),
         etcd: EtcdSizes | None = None,
-        is_estimate: bool = False,
+        why_estimated: str = "",
     ) -> None:
         super().__init__(own)
         self.etcd = etcd or EtcdSizes()
-        self.is_estimate = is_estimate
+        self.is_estimate = bool(why_estimated)
+        self._why_estimated = why_estimated
 
     def __repr__(self) -> str:
         lines = super().__repr__().splitlines()
         for position, name in enumerate(self):
             if name in self.etcd:
                 lines[position] += self.etcd.cell(name)
-        return "\n".join([*lines, *[_SHARED_PROCESS] * self.is_estimate])
+        if self.is_estimate:
+            note = f"The heap is estimated from counts, because {self._why_estimated}"
+            lines += textwrap.wrap(note, 80)
+        return "\n".join(lines)
 
     def _text(self, name: str) -> str:
         is_estimate = self.is_estimate and _PLACES.get(name) == "heap"

@@ -5,7 +5,8 @@ from dataclasses import replace
 
 from miniet.backend.backend import Backend
 from miniet.common.steps import finish
-from miniet.memory.bookkeeping import member_count
+from miniet.lease import Lessor
+from miniet.memory.bookkeeping.measurable import why_unmeasurable
 from miniet.memory.bookkeeping.unread_events import kept_steps, unread_batches
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
@@ -19,6 +20,8 @@ from miniet.memory.structures import (
     named_sizes,
     traced_sizes,
 )
+from miniet.mvcc import Store
+from miniet.raft import MemoryStorage
 from miniet.watch import EventBatch, WatchableStore
 
 _WINDOW_BYTES = 64 << 10
@@ -26,14 +29,19 @@ _WINDOW_BYTES = 64 << 10
 
 
 def sizes_of(
-    counts: Counts, watchers: WatchableStore, backend: Backend, release: str
+    counts: Counts,
+    log: MemoryStorage,
+    store: Store,
+    lessor: Lessor,
+    watchers: WatchableStore,
+    backend: Backend,
 ) -> NodeSizes:
-    """Measure a node, and estimate the heap of etcd `release` for the same contents."""
+    """Measure a node, and estimate etcd's heap for the same contents."""
     check_can_measure()
     watchers.drop_lookups()  # reading the watchers must not change their size
     gc.collect()  # measure only what is still in use
-    is_shared = member_count() > 1  # tracemalloc cannot tell the members apart
-    sizes = named_sizes(whole_bytes(counts)) if is_shared else traced_sizes()
+    why_estimated = why_unmeasurable(log, store, lessor, watchers)
+    sizes = named_sizes(whole_bytes(counts)) if why_estimated else traced_sizes()
     sizes["backend"] = backend.size_bytes
     if (mapped_bytes := read_mapped_bytes(backend.path)) is not None:  # only on Linux
         sizes["mapped backend"] = mapped_bytes
@@ -41,10 +49,11 @@ def sizes_of(
     encoded_bytes, queued = _unread(watchers)
     count, size_bytes = finish(kept_steps(watchers, queued))
     counts = replace(counts, held_event_count=count, held_event_bytes=size_bytes)
+    release = store.release.name
     capture = Capture(label="", time_s=0, product="", profile=release, counts=counts)
     in_etcd = etcd_sizes(capture)
     in_etcd["watchers"] += encoded_bytes
-    return NodeSizes(sizes, in_etcd, is_shared)
+    return NodeSizes(sizes, in_etcd, why_estimated)
 
 
 def _unread(watchers: WatchableStore) -> tuple[int, list[EventBatch]]:

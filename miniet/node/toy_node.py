@@ -361,10 +361,11 @@ class ToyNode(Calls, limits.PointsToServer):
     def memory(self) -> NodeSizes:
         """Return each structure's memory in bytes, keyed by the name it is printed as.
 
-        Heap sizes cover what each structure's package has allocated since you called
-        `tracemalloc.start()`. They include internal objects that you still reference.
-        If another node or server is alive in this process, they are estimated from this
-        one's counts instead, and marked `~`. Only Linux reports "mapped backend".
+        Heap sizes are what each structure's package has allocated, including internal
+        objects that you still reference. To measure them, call `tracemalloc.start()`
+        after you create the node and before the first write, and keep no other node or
+        server alive. Otherwise they are estimated from the node's counts, and marked
+        `~`. Only Linux reports "mapped backend".
 
         The result is a dict. Its attribute `etcd` estimates the sizes of the four heap
         structures in the emulated etcd release, given this node's entire contents.
@@ -398,7 +399,9 @@ class ToyNode(Calls, limits.PointsToServer):
             watch=self.watchers.statistics(),
             etcd=self._books.statistics(),
         )
-        return sizes_of(counts, self.watchers, self.backend, self.store.release.name)
+        return sizes_of(
+            counts, self.raft_log, self.store, self.lessor, self.watchers, self.backend
+        )
 
     def close(self) -> None:
         """Delete the backend's file now, instead of at garbage collection or exit.

@@ -2,6 +2,7 @@
 
     key_arrays      the arrays of the keyIndex, with what compactions leave in them
     log_sizes       the raft log's data, with what a restart reads back from the WAL
+    measurable      whether tracemalloc's totals are the sizes of this member
     untraced        memory for these records that tracemalloc does not see
     unread_events   the events that slow watchers share in etcd
 

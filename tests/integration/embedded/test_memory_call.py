@@ -1,6 +1,7 @@
 """`Server.memory` returns the toy node's sizes, and the rest of the server."""
 
 import asyncio
+import gc
 import pickle
 import tracemalloc
 
@@ -118,3 +119,47 @@ def test_memory_of_a_child_process_needs_tracing_in_that_process():
         etcd.load({"key": bytes(MIB)})
         sizes = etcd.memory()
     assert sizes["raft log"] // MIB == sizes.etcd["raft log"] // MIB == 1
+
+
+def put_values(etcd):
+    for _ in range(20):
+        etcd.put("key", bytes(100 * KIB))
+
+
+def put_keys(etcd):
+    etcd.txn(success={f"/{number:01000}": "" for number in range(100)})
+    for _ in range(110):  # truncates the log
+        etcd.put("filler")
+
+
+def grant_leases(etcd):
+    for _ in range(210):
+        etcd.lease(600)
+
+
+@pytest.mark.parametrize(
+    ("write", "name"),
+    [(put_values, "raft log"), (put_keys, "keyIndex"), (grant_leases, "lease heap")],
+)
+@pytest.mark.parametrize("kind", [miniet.ToyNode, miniet.Server])
+def test_contents_from_before_tracing_are_estimated_not_omitted(kind, write, name):
+    def sizes(is_traced):
+        with kind(snapshot_catchup_entries=1) as member:
+            client = member.client() if kind is miniet.Server else member
+            client.put("warm-up")  # too small to prevent a measurement
+            if is_traced:
+                tracemalloc.start()
+            write(client)
+            tracemalloc.start()
+            try:
+                return member.memory()
+            finally:
+                tracemalloc.stop()
+
+    gc.collect()
+    measured = sizes(is_traced=True)
+    gc.collect()
+    estimated = sizes(is_traced=False)
+    assert (measured.is_estimate, estimated.is_estimate) == (False, True)
+    assert estimated[name] == pytest.approx(measured[name], rel=0.3)
+    assert str(estimated).endswith("start it before the first write.")

@@ -258,6 +258,20 @@ def test_memory_table_mentions_another_node_until_that_node_is_garbage_collected
     """)
 
 
+@pytest.mark.traced
+@pytest.mark.extended
+def test_code_imported_under_tracemalloc_is_not_memory_of_the_structures(run):
+    run("""
+        import tracemalloc
+        import miniet
+
+        tracemalloc.start()
+        sizes = miniet.ToyNode().memory()
+        assert sizes.is_estimate and "imported" in str(sizes)
+        assert sizes["raft log"] + sizes["keyIndex"] + sizes["watchers"] < 1000
+    """)
+
+
 @pytest.mark.extended
 def test_check_history_on_a_node_does_not_import_grpcio(run):
     run("""

@@ -52,7 +52,7 @@ MAY_IMPORT: dict[str, set[str]] = {
         "memory.structures",
     },
     "memory.bookkeeping": {"memory.etcd_sizes", "memory.go_sizes"}
-    | {"mvcc", "raft", "watch"},
+    | {"lease", "mvcc", "raft", "watch"},
     "memory.datadir": {"backend", "engine", "memory", "mvcc", "raft", "wal"},
     "memory.inspection": COMPONENTS | MODEL | {"memory.datadir"},
     "trace": COMPONENTS | MODEL | {"report", "server"},
