@@ -101,9 +101,9 @@ def test_top_level_help_lists_every_command() -> None:
     assert max(map(len, result.output.splitlines())) <= 80
 
 
-def test_help_lists_the_main_commands_first() -> None:
+def test_help_lists_the_three_uses_before_the_tools_for_a_real_etcd() -> None:
     names = re.findall(r"^  ([a-z]+)  ", invoke("--help").output, re.MULTILINE)
-    assert names[:5] == ["demo", "trace", "explore", "serve", "doctor"]
+    assert names[:7] == "serve cluster demo explore trace check doctor".split()
     assert sorted(names) == sorted(COMMANDS)
 
 
