@@ -1,9 +1,11 @@
 """The three uses run on a copy of the package without the doctor and the tools."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -34,6 +36,12 @@ with miniet.Cluster(1, command=sys.argv[1]) as cluster:
     cluster.load({"a": "1", "b": "2"})
     capture = cluster.leader.capture()
 print(capture.product.split()[0], capture.counts.key_count, bool(capture.go))
+"""
+LOADED = """
+import sys
+for name, module in [*sys.modules.items()]:
+    if name.partition(".")[0] == "miniet":
+        print("loaded", module.__file__)
 """
 TRACE = "trace --listen-client-urls=http://127.0.0.1:0 --html=trace.html -- true"
 
@@ -68,9 +76,26 @@ def test_three_uses_need_no_optional_folder(tmp_path):
     assert "2 passed" in python_without(["diagnosis", "tools", "cli"], tmp_path, *words)
 
 
+@pytest.mark.parametrize(
+    ("use", "example"),
+    [
+        ("the toy node loads", "take_snapshot"),
+        ("a property test", "check_history"),
+        ("the embedded server", "miniet.Server"),
+    ],
+)
+def test_readme_states_the_lines_that_each_use_loads(tmp_path, use, example):
+    [text] = (b.text for b in blocks(ROOT / "README.md") if example in b.text)
+    printed = python_without([], tmp_path, "-c", text + LOADED)
+    files = re.findall(r"(?m)^loaded (.*)", printed)
+    count = sum(Path(file).read_text("utf-8").count("\n") for file in files)
+    stated = re.search(rf"{use} ([\d,]+\d)", (ROOT / "README.md").read_text("utf-8"))
+    assert count == pytest.approx(int(stated[1].replace(",", "")), rel=0.1)
+
+
 @pytest.mark.etcd
 def test_capture_of_a_real_etcd_needs_no_optional_folder(tmp_path):
-    words = "-c", CLUSTER, find_binary("etcd", "3.6")
+    words = "-c", CLUSTER, find_binary("etcd", "3.6") or pytest.skip("no etcd 3.6")
     output = python_without(["diagnosis", "tools", "cli"], tmp_path, *words)
     assert output == "etcd 2 True\n"
 

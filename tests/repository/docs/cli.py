@@ -3,38 +3,44 @@
 import inspect
 import re
 from collections.abc import Iterator
-from itertools import groupby
-from operator import attrgetter
 
 import click
 
-from miniet.cli.group import COMMANDS, main
+from miniet.cli.group import SECTIONS, WHICH_COMMAND, main
 from miniet.server.settings.config import FIELD_OF_FLAG
+from miniet.server.settings.flags import OWN_SECTION
 
 _QUESTIONS = {
+    "serve": "How do I run a standalone etcd without its binary?",
+    "cluster": "What happens when a member stops or lags?",
     "demo": "Why does etcd use 2 GB for one key? How does each structure grow?",
     "explore": "What does each request do to the five structures?",
-    "lab run": "What does each structure cost at scale, in a ready-made experiment?",
-    "compare_memory": "What does my own experiment cost on a real etcd?",
     "trace": "Which keys and requests of my etcd client use memory?",
-    "inspect": "What is in a snapshot file, a data directory or a running miniet?",
-    "memory": "What are a server's detailed memory statistics, by component?",
-    "predict": "How much memory will a planned workload need?",
+    "check": "Does a server stay correct through compactions?",
     "doctor": "Why does my etcd use so much memory, and what is the fix?",
     "view": "Can I follow that diagnosis live, and compare other settings?",
+    "record": "How do I catch a spike or leak without Prometheus?",
+    "keys": "Which prefixes use the space?",
+    "inspect": "What is in a snapshot file, a data directory or a running miniet?",
+    "memory": "Which component has grown between two moments?",
+    "predict": "How much memory will a planned workload need?",
+    "lab": "What does each structure cost at scale, in a ready-made experiment?",
 }
-_CALLS = {"compare_memory": "experiments.md#check-it-on-a-real-etcd"}
-"""Answers that are Python functions, with their sections of the manual."""
+_USUAL_STATUS = "Exit status: 0 on success, 2 on error."
 _ABOUT = """\
+For your own experiment on a real etcd, call
+[`miniet.compare_memory()`](experiments.md#check-it-on-a-real-etcd).
+
 Every command has `--help`, from which `make docs` generates this page. With server
 flags and no command, as in `miniet --data-dir=data`, miniet runs `serve`.
+A report exits with 0, or with 2 on error, unless its section says otherwise.
 """
 _GUIDES = {
     "miniet trace": "tracing.md#trace-any-program",
     "miniet predict": "sizing.md#how-much-memory-will-a-workload-need",
     "miniet doctor": "diagnosing.md",
     "miniet record": "monitoring.md#without-prometheus",
-    "miniet view": "reports.md",
+    "miniet view": "diagnosing.md#in-a-browser",
     "miniet keys": "sizing.md#which-keys-use-the-space",
     "miniet check compaction": "compaction.md#check-a-server",
 }
@@ -48,9 +54,12 @@ _SHARED = {
 }
 """Groups of the doctor's options that other commands have too."""
 _SERVE_NOTE = """\
-`--config-file FILE` reads etcd's YAML instead of flags. The keyword of
-[`Server` and `Config`](api.md#config) is the flag's name with underscores, unless
-another is given.
+See [which of etcd's flags work](supported.md); `miniet serve --help` describes them,
+with their defaults. `--config-file FILE` reads etcd's YAML instead. miniet adds these:
+"""
+_KEYWORD_NOTE = """\
+The keyword of [`Server` and `Config`](testing.md#settings) is the flag's name with
+underscores, and without `experimental-`. These also end in their unit: {}.
 """
 
 
@@ -66,23 +75,23 @@ def all_commands(group=main, path="miniet") -> Iterator[tuple[str, click.Command
 
 def page() -> str:
     """Return the page as Markdown."""
-    answers = [(question, _link(name)) for name, question in _QUESTIONS.items()]
-    answered = {name.split()[0] for name in _QUESTIONS}
-    others = ", ".join(_link(name) for name in COMMANDS if name not in answered)
-    parts = [
-        "# CLI reference\n",
-        _table(("Your question", "Use"), answers),
-        f"Other commands: {others}.\n",
-        _ABOUT,
-    ]
+    parts = ["# CLI reference\n"]
+    for title, names in SECTIONS.items():
+        title = re.sub(r"miniet\.\w+", r"`\g<0>`", title)
+        answers = [(_QUESTIONS[name], _link(name)) for name in names]
+        parts.append(_table((title, "Command"), answers))
+    parts += [WHICH_COMMAND, _ABOUT]
     for path, command in all_commands():
         context = click.Context(command, help_option_names=[])
         parts.append(f"{'#' * len(path.split())} {path}\n")
         pieces = command.collect_usage_pieces(context)
         if pieces != ["[OPTIONS]"]:
             parts.append(f"`{' '.join([path, *pieces]).strip()}`\n")
-        parts += _paragraphs(command.help, _GUIDES.get(path))
-        parts += _server_flags() if path == "miniet serve" else _options(command)
+        paragraphs = [*_paragraphs(command.help, _GUIDES.get(path))]
+        if path == "miniet serve":  # its other paragraphs repeat compatibility.md
+            parts += [*paragraphs[:2], *_server_flags()]
+        else:
+            parts += [*paragraphs, *_options(command)]
     for group in _SHARED:
         parts.append(f"## {group.capitalize()} options\n")
         parts.append(_table(("Option", "Description"), _shared_rows(group)))
@@ -90,9 +99,7 @@ def page() -> str:
 
 
 def _link(name):
-    if name in _CALLS:
-        return f"[`miniet.{name}()`]({_CALLS[name]})"
-    return f"[`miniet {name}`](#miniet-{name.replace(' ', '-')})"
+    return f"[`miniet {name}`](#miniet-{name})"
 
 
 def _paragraphs(text, guide):
@@ -101,7 +108,7 @@ def _paragraphs(text, guide):
             yield f"See the [examples]({guide}).\n"
         elif paragraph.startswith("\b\n"):  # click's mark for preformatted text
             yield f"```text\n{paragraph[2:]}\n```\n"
-        else:
+        elif paragraph != _USUAL_STATUS:
             yield f"{paragraph}\n"
 
 
@@ -134,22 +141,15 @@ def _options(command):
 
 def _server_flags():
     yield _SERVE_NOTE
-    for section, flags in groupby(FIELD_OF_FLAG, key=attrgetter("section")):
-        rows = [
-            (
-                ", ".join(f"`--{name}`" for name in (flag.name, *flag.aliases)),
-                flag.default_text and f"`{flag.default_text}`",
-                flag.help + _keyword(flag),
-            )
-            for flag in flags
-        ]
-        yield f"### {section}\n"
-        yield _table(("Flag", "Default", "Description"), rows)
-
-
-def _keyword(flag):
-    field = FIELD_OF_FLAG[flag]
-    return "" if field == flag.name.replace("-", "_") else f" Keyword: `{field}`."
+    own = (flag for flag in FIELD_OF_FLAG if flag.section == OWN_SECTION)
+    rows = [(f"`--{flag.name}`", f"`{flag.default_text}`", flag.help) for flag in own]
+    yield _table(("Flag", "Default", "Description"), rows)
+    with_unit = (
+        f"`{field}`"
+        for flag, field in FIELD_OF_FLAG.items()
+        if field != flag.name.removeprefix("experimental-").replace("-", "_")
+    )
+    yield _KEYWORD_NOTE.format(", ".join(with_unit))
 
 
 def _table(header, rows):

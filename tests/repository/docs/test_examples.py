@@ -35,7 +35,8 @@ def session(page):
     return [command for block in consoles for command in commands(block)]
 
 
-DEMO, TOY_NODE = session("docs/demo.md")
+(DEMO,) = session("docs/etcd-memory.md")
+(TOY_NODE,) = session("docs/experiments.md")
 (DOCTOR,) = session("docs/diagnosing.md")
 
 

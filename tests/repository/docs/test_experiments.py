@@ -1,11 +1,11 @@
-"""The session in docs/experiments.md prints what it shows, and its property holds."""
+"""The session in docs/experiments.md prints what it shows."""
 
 import re
 import tracemalloc
 
 import pytest
 
-from tests.repository.docs.examples import ROOT, blocks
+from tests.repository.docs.examples import ROOT, Block, blocks
 from tests.repository.docs.test_examples import (
     assert_same_sizes,
     assert_shows,
@@ -14,11 +14,12 @@ from tests.repository.docs.test_examples import (
 )
 from tests.support.binaries import find_binary
 
-*SESSION, PROPERTY, COMPARISON, CONSUMER = (
+*SESSION, COMPARISON = (
     block
     for block in blocks(ROOT / "docs/experiments.md")
     if block.language == "python"
 )
+CONSUMER = Block("python", (ROOT / "tests/repository/docs/consumer.py").read_text(), "")
 (IN_README,) = (b for b in blocks(ROOT / "README.md") if "compare_memory" in b.text)
 
 
@@ -43,11 +44,9 @@ def test_example_session_prints_the_documented_output(tmp_path):
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("name", ["manual", "state machine"])
-def test_example_property_test_passes_in_another_project(name, tmp_path):
+def test_state_machine_passes_in_another_project(tmp_path):
     machine = ROOT / "tests/property/compaction/test_state_machine.py"
-    text = PROPERTY.text if name == "manual" else machine.read_text("utf-8")
-    (tmp_path / "test_compaction.py").write_text(text)
+    (tmp_path / "test_compaction.py").write_text(machine.read_text("utf-8"))
     assert "1 passed" in run(["python", "-m", "pytest", "test_compaction.py"], tmp_path)
 
 
