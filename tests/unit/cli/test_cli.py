@@ -103,7 +103,15 @@ def test_top_level_help_lists_every_command() -> None:
 
 def test_help_lists_the_three_uses_before_the_tools_for_a_real_etcd() -> None:
     names = re.findall(r"^  ([a-z]+)  ", invoke("--help").output, re.MULTILINE)
-    assert names[:7] == "serve cluster demo explore trace check doctor".split()
+    assert names[:7] == [
+        "serve",
+        "cluster",
+        "demo",
+        "explore",
+        "trace",
+        "check",
+        "doctor",
+    ]
     assert sorted(names) == sorted(COMMANDS)
 
 
