@@ -16,7 +16,8 @@ from miniet.common.units import KIB, MIB
 from miniet.probe.metrics import Metrics
 from miniet.releases import release_of
 from tests.integration.node.test_compare_memory import binary_of
-from tests.integration.node.test_two_etcds import mib, on_etcd, write_keys
+from tests.integration.node.test_two_etcds import mib, on_etcd, second_of, write_keys
+from tests.support.served import wait_until
 
 pytestmark = [
     pytest.mark.etcd,
@@ -159,6 +160,12 @@ def test_quota_bounds_the_number_of_leases(release):
     assert stage.etcd.lease_count > 100
 
 
+def sent_bytes(etcd):
+    """Return the bytes that the etcd whose heap is measured has encoded for clients."""
+    metrics = Metrics(second_of(etcd).read_page("/metrics"))
+    return metrics.get("etcd_network_client_grpc_sent_bytes_total")
+
+
 def test_watch_queue_is_bounded_in_responses_and_a_late_watcher_loads_more(release):
     def experiment(etcd):
         with etcd.watch("/k/0") as unread:
@@ -166,8 +173,10 @@ def test_watch_queue_is_bounded_in_responses_and_a_late_watcher_loads_more(relea
             yield "unread"
             assert len(list(unread)) == 300
             yield "read"
+        before = sent_bytes(etcd)
         with etcd.watch("/k/0", start_revision=2):
-            etcd.advance(1)
+            # Until etcd has encoded the response, the heap has a varying part of it.
+            wait_until(lambda: sent_bytes(etcd) > before + 80 * MIB, "the catch-up")
             yield "behind"
         yield "closed"
 
