@@ -162,10 +162,15 @@ def size_figure(name, about, text, true):
 
 
 def printed_figures(text, reference, last):
-    """Yield the figures of the table and the legend; a missing one counts as 0."""
+    """Yield the figures of the table and the legend.
+
+    A missing row counts as 0, which is an estimate if `smaller parts` has a `~` there.
+    """
+    others = re.search(rf"(?m)^smaller parts +{SIZE} +{SIZE}", text)
+    missing = (others[1], "0 B", others[3], "0 B") if others else ("", "0 B") * 2
     for row in (*HEAP_ROWS, HEAP, FILE, IN_USE, MAPPED):
         found = re.search(rf"(?m)^{row} +{SIZE} +{SIZE}", text)
-        cells = found.groups() if found else ("", "0 B") * 2
+        cells = found.groups() if found else missing
         first = reference.first[row]
         yield size_figure(f"{row} growth", *cells[:2], last[row] - first)
         yield size_figure(f"{row} maximum", *cells[2:], reference.highest[row] - first)
