@@ -157,7 +157,7 @@ def capture_etcd(
     and so changes the RSS that is measured here.
     """
     memory = _memory(server)
-    health = read_health(server.client, server.status, server.metrics.sample)
+    health = read_health(server.client, server.status, server.metrics)
     peer_count = max(len(health.members) - 1, 0)
     seen = count(
         server, go, peer_count=peer_count, samples=samples, is_bounded=is_bounded
@@ -184,5 +184,5 @@ def _memory(server: EtcdServer) -> ProcessMemory | None:
             return read_process(server.process.pid, server.process.backend_path)
         except OSError:
             pass  # the process has ended, or this system does not show its memory
-    resident = server.metrics.get("process_resident_memory_bytes")
+    resident = server.metrics.integer("process_resident_memory_bytes")
     return None if resident is None else ProcessMemory(resident_bytes=resident)

@@ -33,6 +33,7 @@ from miniet.probe.traffic import (
     DELETE_TOTAL,
     FROM_WAL,
     PUT_TOTAL,
+    RAFT_SNAPSHOTS,
     Traffic,
     estimate_payload,
     heap_items_max,
@@ -114,7 +115,7 @@ def count(
 
 def _add_told(seen: SeenCounts, server: EtcdView) -> None:
     """Add the counts that the server reports itself."""
-    status, get = server.status, server.metrics.get
+    status, get = server.status, server.metrics.integer
     started = get("grpc_server_started_total")
     in_use = get("etcd_mvcc_db_total_size_in_use_in_bytes")
     if server.release.tells_space_in_use:
@@ -136,7 +137,7 @@ def _add_told(seen: SeenCounts, server: EtcdView) -> None:
             # A member without peers does not export this metric.
             "peer_received_bytes_total": (
                 get("etcd_network_peer_received_bytes_total") or 0
-                if server.metrics.sample.series
+                if server.metrics.series
                 else None
             ),
             "calls_in_flight": (
@@ -165,7 +166,7 @@ def _add_index(seen: SeenCounts, server: EtcdView, *, samples: bool) -> None:
     keys = seen.values.get("key_count")
     if keys is None:
         return
-    get = server.metrics.get
+    get = server.metrics.integer
     operations = seen.values.get("put_total", 0) + (get(*DELETE_TOTAL) or 0)
     # Count the revisions from the put and delete counters if possible. These counters
     # reset on restart, so use them only if they add up to the current revision.
@@ -187,9 +188,7 @@ def _add_index(seen: SeenCounts, server: EtcdView, *, samples: bool) -> None:
         },
         "the key count and the numbers of puts, deletes and compactions since startup",
     )
-    seen.bounds |= index_bounds(
-        Traffic(server.metrics.sample, seen.counts, server.release)
-    )
+    seen.bounds |= index_bounds(Traffic(server.metrics, seen.counts, server.release))
     if not keys:
         seen.add({"index_key_bytes": 0})
     elif samples:
@@ -203,7 +202,7 @@ def _lease_ids(server: EtcdServer, is_bounded: bool) -> Sequence[int] | None:
     etcd cannot paginate the list, so with `is_bounded` it is requested only if it is
     short.
     """
-    most = min(server.applied_index, heap_items_max(server.metrics.sample))
+    most = min(server.applied_index, heap_items_max(server.metrics))
     if most <= _LISTED_MAX or not is_bounded:
         with suppress(ClientError):  # this user may lack permission to list leases
             return server.client.leases()
@@ -221,11 +220,11 @@ def _add_leases(
         not isinstance(server, EtcdServer)
         or (leases := _lease_ids(server, is_bounded)) is None
     ):
-        granted = server.metrics.get("etcd_debugging_lease_granted_total")
-        revoked = server.metrics.get("etcd_debugging_lease_revoked_total")
+        granted = server.metrics.integer("etcd_debugging_lease_granted_total")
+        revoked = server.metrics.integer("etcd_debugging_lease_revoked_total")
         if granted is not None and revoked is not None:
             left = max(granted - revoked, 0)
-            traffic = Traffic(server.metrics.sample, seen.counts, server.release)
+            traffic = Traffic(server.metrics, seen.counts, server.release)
             if not left and traffic.earlier_leases_max:
                 return
             seen.add(
@@ -247,7 +246,7 @@ def _add_connections(seen: SeenCounts, server: EtcdView, peer_count: int) -> Non
     if isinstance(server, EtcdServer) and server.process is not None:
         connections = connection_count(server.client_ports, server.process.pid)
         seen.add({"connection_count": connections})
-    opened = server.metrics.get("process_open_fds")
+    opened = server.metrics.integer("process_open_fds")
     if "connection_count" not in seen.values and opened is not None:
         clients = max(opened - _EMPTY_FILES - _PEER_FILES * peer_count, 1)
         seen.add({"connection_count": clients}, "the number of open file descriptors")
@@ -262,9 +261,8 @@ def _add_log(
         return
     process = server.process if isinstance(server, EtcdServer) else None
     applied, last = server.applied_index, seen.values["raft_last_index"]
-    traffic = Traffic(server.metrics.sample, seen.counts, server.release)
+    traffic = Traffic(server.metrics, seen.counts, server.release)
     found = process and log_on_disk(process, rule, applied, traffic.applied_count)
-    saves = server.metrics.get("etcd_debugging_snap_save_total_duration_seconds_count")
     if found:
         start, sizes = found.start, found.sizes_from(found.start.first_index)
         # Snapshot files record only some log compactions, and not how many entries each
@@ -282,6 +280,7 @@ def _add_log(
             found.sizes_from(found.first_index_max), found.sizes, go
         )
     else:
+        saves = server.metrics.integer(RAFT_SNAPSHOTS)
         start = rule.guess(applied, saves)
         basis = f"the applied raft index, combined with {rule.basis}"
         entries = max(last - start.first_index + 1, 0)
@@ -295,7 +294,7 @@ def _add_log(
         },
         basis,
     )
-    traffic = Traffic(server.metrics.sample, seen.counts, server.release)
+    traffic = Traffic(server.metrics, seen.counts, server.release)
     profiled = profile.get(GoComponent.RAFT) if profile else None
     if not found and (guess := estimate_payload(traffic, profiled)):
         payload, rests_on = guess

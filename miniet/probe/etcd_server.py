@@ -1,9 +1,8 @@
 """`EtcdServer`: a real etcd with all sources of information about it."""
 
 import json
-import time
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import cached_property
 from pathlib import PurePosixPath
 from typing import Any, Self
@@ -19,7 +18,7 @@ from miniet.probe.flags import (
     told_by_server,
     variables_in_force,
 )
-from miniet.probe.metrics import Metrics
+from miniet.probe.metrics import MetricSample
 from miniet.probe.pages import Pages
 from miniet.releases import Release, release_of
 
@@ -31,7 +30,7 @@ class EtcdView:
     status: Any
     """A StatusResponse; a field that is 0 is unknown."""
     release: Release
-    metrics: Metrics
+    metrics: MetricSample
     """Empty if `/metrics` cannot be read."""
     settings: Settings
 
@@ -57,7 +56,7 @@ class EtcdView:
         """Log index of the last entry that the server has applied."""
         return int(
             self.status.raftAppliedIndex
-            or self.metrics.get("etcd_server_proposals_applied_total")
+            or self.metrics.integer("etcd_server_proposals_applied_total")
             or self.status.raftIndex  # for 3.3 if /metrics cannot be read
         )
 
@@ -88,14 +87,14 @@ class EtcdServer(EtcdView):
         except ValueError as error:
             raise ClientError(f"{client.endpoint.address}: {error}") from error
         pages = Pages(client.endpoint, client.credentials)
-        metrics = scrape(pages)
-        started_s = metrics.seconds("process_start_time_seconds")
+        metrics = pages.scrape()
+        started_s = metrics.get("process_start_time_seconds")
         process = None if remote else find_process(client.endpoint, started_s, pid)
         settings = _settings(process, pages, metrics)
         if started_s is None:
             urls = settings.urls("listen-client-http-urls", "listen-metrics-urls")
             pages.look_also_at(urls)
-            metrics = scrape(pages)
+            metrics = pages.scrape()
         return cls(
             client=client,
             status=status,
@@ -121,13 +120,9 @@ class EtcdServer(EtcdView):
         return {port} if is_direct else self.settings.client_ports
 
 
-def scrape(pages: Pages) -> Metrics:
-    """Read `/metrics`; the result is empty if the page is unavailable."""
-    text, time_s = pages.read("/metrics") or "", time.time()
-    return Metrics(replace(Metrics(text).sample, time_s=time_s))
-
-
-def _settings(process: EtcdProcess | None, pages: Pages, metrics: Metrics) -> Settings:
+def _settings(
+    process: EtcdProcess | None, pages: Pages, metrics: MetricSample
+) -> Settings:
     """Read the server's flags from its process, or else from /debug/vars."""
     if process is not None:
         return process.settings()
@@ -137,7 +132,10 @@ def _settings(process: EtcdProcess | None, pages: Pages, metrics: Metrics) -> Se
         path, words = "", []
     settings = Settings.read(words, None, lambda _: None)
     given = go_integer(settings.values.get("quota-backend-bytes", ""))
-    if given and metrics.get("etcd_server_quota_backend_bytes") not in (None, given):
+    if given and metrics.integer("etcd_server_quota_backend_bytes") not in (
+        None,
+        given,
+    ):
         # The quota in effect differs from the flag, so a config file must be in use:
         # nothing else overrides a flag. Assume that ETCD_CONFIG_FILE names the file,
         # since /debug/vars does not show the environment.

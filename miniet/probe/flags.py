@@ -18,7 +18,7 @@ from enum import StrEnum
 from typing import Any, Self
 
 from miniet.client.endpoint import DEFAULT_PORT, Endpoint
-from miniet.probe.metrics import Metrics
+from miniet.probe.metrics import MetricSample
 from miniet.releases import CATCHUP_ENTRIES, Release
 from miniet.server.settings.command_line import FLAG_OF_NAME, KINDS
 from miniet.server.settings.durations import COMPACTION_MODES, parse_retention
@@ -201,20 +201,20 @@ def variables_in_force(variables: Mapping[str, str] | None) -> dict[str, str]:
     return {name: text for name, text in found.items() if text}
 
 
-def told_by_server(metrics: Metrics, status: Any) -> dict[str, str]:
+def told_by_server(metrics: MetricSample, status: Any) -> dict[str, str]:
     """Return the flags and variables that a server reports itself.
 
     Args:
         status: a StatusResponse; from 3.6 on it has the quota.
     """
     flags = {}
-    quota = metrics.get("etcd_server_quota_backend_bytes") or status.dbSizeQuota
+    quota = metrics.integer("etcd_server_quota_backend_bytes") or status.dbSizeQuota
     if quota:
         flags["quota-backend-bytes"] = str(quota)
-    percent = metrics.get("go_gc_gogc_percent")
+    percent = metrics.integer("go_gc_gogc_percent")
     if percent is not None:
         flags["GOGC"] = str(percent) if 0 <= percent < _OFF else "off"
-    limit = metrics.get("go_gc_gomemlimit_bytes")
+    limit = metrics.integer("go_gc_gomemlimit_bytes")
     if limit is not None:
         flags["GOMEMLIMIT"] = str(limit) if limit < _OFF else "off"
     return flags

@@ -4,7 +4,7 @@ from miniet.memory.go_memory import GoMemory
 from miniet.probe.etcd_server import EtcdServer
 from miniet.probe.heap_owners import bytes_by_component
 from miniet.probe.heap_profile import HeapProfile, parse_text
-from miniet.probe.metrics import Metrics
+from miniet.probe.metrics import MetricSample
 from miniet.probe.pages import Pages
 
 _PATH = "/debug/pprof/heap"
@@ -32,13 +32,15 @@ def read_profile(pages: Pages, *, collect: bool = False) -> HeapProfile | None:
 
 
 def go_memory(
-    metrics: Metrics, profile: HeapProfile | None, *, is_collected: bool = False
+    metrics: MetricSample, profile: HeapProfile | None, *, is_collected: bool = False
 ) -> GoMemory | None:
     """Combine a scrape and a profile; None if neither has Go's heap statistics."""
     memstats = profile.memstats if profile else {}
 
     def size(memstat: str, metric: str) -> int:
-        return memstats.get(memstat, metrics.get(f"go_memstats_{metric}_bytes") or 0)
+        return memstats.get(
+            memstat, metrics.integer(f"go_memstats_{metric}_bytes") or 0
+        )
 
     if not size("HeapAlloc", "heap_alloc") or not size("NextGC", "next_gc"):
         return None

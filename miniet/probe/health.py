@@ -18,7 +18,7 @@ from miniet.memory.health import (
     RevisionSample,
 )
 from miniet.pb import rpc_pb2
-from miniet.probe.metrics import Metrics, MetricSample
+from miniet.probe.metrics import MetricSample
 from miniet.probe.pages import Pages
 
 MEMBER_TIMEOUT_S = 3.0
@@ -240,8 +240,7 @@ def _hash(client: EtcdClient, status: Any) -> DataHash | None:
 
 def _fetch_metrics(client: EtcdClient) -> MetricSample:
     try:
-        page = Pages(client.endpoint, client.credentials).read("/metrics")
-        return Metrics(page or "").sample
+        return Pages(client.endpoint, client.credentials).scrape()
     except ClientError:
         return MetricSample(series={})
 

@@ -6,6 +6,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
+from typing import Self
 
 from prometheus_client.parser import text_string_to_metric_families
 
@@ -29,6 +30,18 @@ class MetricSample:
     date is not used, because it is often the date of a copy."""
     origin: str = ""
 
+    @classmethod
+    def parse(cls, text: str, time_s: float | None = None) -> Self:
+        """Parse a scrape.
+
+        Raises:
+            ClientError: `text` is not in Prometheus' text format.
+        """
+        try:
+            return cls(series=parse_series(text), time_s=time_s)
+        except ValueError as error:
+            raise ClientError(f"/metrics cannot be parsed: {error}") from None
+
     def get(self, *names: str, **labels: str) -> float | None:
         """Add up the series that have `labels`; None if the metric does not exist.
 
@@ -39,6 +52,11 @@ class MetricSample:
             if rows := self._by_name.get(name):
                 return sum(n for own, n in rows if labels.items() <= own.items())
         return None
+
+    def integer(self, *names: str) -> int | None:
+        """Like `get`, for a metric that counts something."""
+        value = self.get(*names)
+        return None if value is None else int(value)
 
     def by_label(self, name: str, label: str) -> dict[str, float]:
         """Add up a metric's series for each value of a label."""
@@ -101,33 +119,3 @@ def parse_series(text: str) -> dict[str, float]:
         # makes up half of a scrape.
         and (sample.value or sample.labels.get("grpc_code", "OK") == "OK")
     }
-
-
-class Metrics:
-    """Integer totals of a sample's metrics, from which counts are derived."""
-
-    def __init__(self, text: str | MetricSample) -> None:
-        """Parse a scrape, or wrap a parsed one.
-
-        Raises:
-            ClientError: `text` is not in Prometheus' text format.
-        """
-        if isinstance(text, str):
-            try:
-                text = MetricSample(series=parse_series(text))
-            except ValueError as error:
-                raise ClientError(f"/metrics cannot be parsed: {error}") from None
-        self.sample = text
-
-    def get(self, *names: str) -> int | None:
-        """Return a metric's total; see `MetricSample.get`."""
-        value = self.sample.get(*names)
-        return None if value is None else int(value)
-
-    def seconds(self, name: str) -> float | None:
-        """Return a metric in seconds as a float; None if the metric does not exist."""
-        return self.sample.get(name)
-
-    def label(self, name: str, label: str) -> str:
-        """Return the value of `label` in a metric's last series; empty if none."""
-        return self.sample.label(name, label)

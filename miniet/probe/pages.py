@@ -1,5 +1,6 @@
 """The HTTP pages of a server: `/metrics`, `/debug/vars`, `/debug/pprof`."""
 
+import time
 from collections.abc import Iterable
 from contextlib import closing, suppress
 from http import HTTPStatus
@@ -9,6 +10,7 @@ from miniet.client.connections import connect
 from miniet.client.credentials import Credentials
 from miniet.client.endpoint import Endpoint
 from miniet.client.errors import ClientError
+from miniet.probe.metrics import MetricSample
 
 PAGE_TIMEOUT_S = 30.0
 """Long, because a heap profile that first forces a GC of several GB takes seconds."""
@@ -32,6 +34,10 @@ class Pages:
         for url in urls:
             with suppress(ClientError):
                 self._endpoints.append(Endpoint.parse(url))
+
+    def scrape(self) -> MetricSample:
+        """Read `/metrics`; the result is empty if the page is unavailable."""
+        return MetricSample.parse(self.read("/metrics") or "", time.time())
 
     def read(self, path: str, timeout_s: float = PAGE_TIMEOUT_S) -> str | None:
         """Return the text of a page; None if no URL serves it.

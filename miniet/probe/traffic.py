@@ -15,6 +15,7 @@ from miniet.probe.metrics import MetricSample
 from miniet.releases import Release
 
 LEASES_REVOKED = "etcd_debugging_lease_revoked_total"
+RAFT_SNAPSHOTS = "etcd_debugging_snap_save_total_duration_seconds_count"
 V2_WRITES = "etcd_debugging_store_writes_total"
 PUT_TOTAL = ("etcd_mvcc_put_total", "etcd_debugging_mvcc_put_total")
 DELETE_TOTAL = ("etcd_mvcc_delete_total", "etcd_debugging_mvcc_delete_total")

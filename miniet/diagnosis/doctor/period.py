@@ -29,6 +29,7 @@ from miniet.diagnosis.evidence.model import History
 from miniet.memory.parts import Part
 from miniet.probe.health import parse_alarms
 from miniet.probe.metrics import MetricSample
+from miniet.probe.traffic import RAFT_SNAPSHOTS
 
 POINTS = 400
 _RUNS_MAX = 20
@@ -39,11 +40,10 @@ would exceed the quota, so the file may never reach it."""
 _WRITTEN = (Part.RAFT_LOG, Part.INDEX, Part.LEASES)
 """The uses of memory that grow through writes, and so stop growing once the database is
 full."""
-_SNAPSHOTS = "etcd_debugging_snap_save_total_duration_seconds_count"
 _COUNTED_EVENTS = {
     "etcd_debugging_mvcc_compact_revision": EventKind.COMPACTION,
     "etcd_disk_backend_defrag_duration_seconds_count": EventKind.DEFRAGMENTATION,
-    _SNAPSHOTS: EventKind.RAFT_SNAPSHOT,
+    RAFT_SNAPSHOTS: EventKind.RAFT_SNAPSHOT,
 }
 ASK_WHY = (
     "To learn why, look for a clean shutdown in etcd's log, and for an OOM kill in the "
@@ -108,7 +108,9 @@ class Period:
         if not self.runs or facts.release.memory_snapshot_count:
             return False
         ends = ((run.samples[0].series, run.samples[-1].series) for run in self.runs)
-        cycles = sum(b.get(_SNAPSHOTS, 0) - a.get(_SNAPSHOTS, 0) for a, b in ends)
+        cycles = sum(
+            b.get(RAFT_SNAPSHOTS, 0) - a.get(RAFT_SNAPSHOTS, 0) for a, b in ends
+        )
         is_small = 0 < _full_log_bytes(self.present) <= HEALTHY_LOG_BYTES
         return cycles >= TEETH_MIN and is_small and not is_near_limit(self.present)
 

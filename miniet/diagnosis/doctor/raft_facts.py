@@ -44,7 +44,13 @@ from miniet.diagnosis.evidence.model import WalWrites
 from miniet.memory.go_numbers import go_integer
 from miniet.memory.predict.limit import LEARNT_ENTRIES, MARGIN, is_learnt
 from miniet.memory.predict.raft_log import CATCH_UP, LogLength, Replication
-from miniet.probe.traffic import DELETE_TOTAL, FROM_WAL, LEASES_REVOKED, V2_WRITES
+from miniet.probe.traffic import (
+    DELETE_TOTAL,
+    FROM_WAL,
+    LEASES_REVOKED,
+    RAFT_SNAPSHOTS,
+    V2_WRITES,
+)
 from miniet.releases import CATCHUP_ENTRIES, MAX_REQUEST_BYTES, MAX_TXN_OPS
 
 _TXNS_OF_SEVERAL_OPERATIONS = ("etcd_mvcc_txn_total", "etcd_debugging_mvcc_txn_total")
@@ -66,7 +72,7 @@ class RaftFacts(MemberFacts):
     @cached_property
     def raft_snapshots(self) -> int:
         """The number of raft snapshots written since startup."""
-        return self.total("etcd_debugging_snap_save_total_duration_seconds_count")
+        return self.total(RAFT_SNAPSHOTS)
 
     @cached_property
     def snapshot_count(self) -> int:

@@ -23,7 +23,7 @@ from miniet.probe.etcd_server import EtcdView
 from miniet.probe.flags import TUNING, Form
 from miniet.probe.go_heap import go_memory
 from miniet.probe.health import parse_alarms
-from miniet.probe.metrics import Metrics, split_series
+from miniet.probe.metrics import MetricSample, split_series
 from miniet.releases import DEFAULT_RELEASE, Release, release_of
 
 _MODULE_PATHS = {
@@ -139,7 +139,7 @@ def _likely_release(evidence: Evidence) -> str:
 
 
 def _derive(evidence: Evidence, release: Release) -> Capture:
-    metrics = Metrics(evidence.metrics[-1] if evidence.metrics else "")
+    metrics = evidence.metrics[-1] if evidence.metrics else MetricSample(series={})
     view = EtcdView(
         status=_status(metrics, evidence.status or MemberStatus()),
         release=release,
@@ -150,14 +150,14 @@ def _derive(evidence: Evidence, release: Release) -> Capture:
     if go and not go.version and evidence.log:
         go = replace(go, version=evidence.log.go_version)
     seen = count(view, go, peer_count=evidence.peer_count, samples=False)
-    resident = metrics.get("process_resident_memory_bytes")
+    resident = metrics.integer("process_resident_memory_bytes")
     memory = ProcessMemory(resident_bytes=resident) if resident else None
     product = f"etcd {evidence.identity.version}".strip()
     if (own := _raft_log_of_miniet(metrics)) is not None:
         product = f"miniet as {product}"
         seen.add(own)
         seen.estimated = {n: why for n, why in seen.estimated.items() if n not in own}
-        mapped = metrics.get("miniet_memory_mapped_bytes")
+        mapped = metrics.integer("miniet_memory_mapped_bytes")
         memory = memory and replace(memory, mapped_bytes=mapped)
     if not evidence.capture.product and evidence.capture.process:
         # Read from the host files that the collector script saved.
@@ -165,7 +165,7 @@ def _derive(evidence: Evidence, release: Release) -> Capture:
     # Go runs a GC at least every two minutes, so the time of the last GC dates a saved
     # scrape.
     times = [origin.time_s for origin in evidence.origins]
-    times.append(metrics.seconds("go_memstats_last_gc_time_seconds"))
+    times.append(metrics.get("go_memstats_last_gc_time_seconds"))
     return Capture(
         label="",
         time_s=max(filter(None, times), default=time.time()),
@@ -182,21 +182,20 @@ def _derive(evidence: Evidence, release: Release) -> Capture:
     )
 
 
-def _raft_log_of_miniet(metrics: Metrics) -> dict[str, int] | None:
+def _raft_log_of_miniet(metrics: MetricSample) -> dict[str, int] | None:
     """Return the exact raft log counts that miniet exports; None for a real etcd."""
-    get = metrics.sample.get
-    entries = get("miniet_memory_items", component="raft", kind="entries")
-    payload = get("miniet_memory_payload_bytes", component="raft")
+    entries = metrics.get("miniet_memory_items", component="raft", kind="entries")
+    payload = metrics.get("miniet_memory_payload_bytes", component="raft")
     if entries is None or payload is None:
         return None
     return {"raft_entry_count": int(entries), "raft_payload_bytes": int(payload)}
 
 
-def _status(metrics: Metrics, row: MemberStatus) -> Any:
+def _status(metrics: MetricSample, row: MemberStatus) -> Any:
     """Build the StatusResponse that the server would have sent; 0 means unknown."""
 
     def value(known: int | None, *names: str) -> int:
-        number = metrics.get(*names) or known or 0
+        number = metrics.integer(*names) or known or 0
         return number if 0 < number < 1 << 63 else 0
 
     applied = value(row.applied_index, "etcd_server_proposals_applied_total")

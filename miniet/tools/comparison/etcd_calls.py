@@ -17,7 +17,7 @@ from miniet.embedded.cluster.member import Member
 from miniet.embedded.processes.process import pause
 from miniet.node.toy_node import ELECTION_TIMEOUT_S, STRUCTURES
 from miniet.pb import rpc_pb2 as pb
-from miniet.probe.metrics import Metrics
+from miniet.probe.metrics import MetricSample
 from miniet.releases import BATCH_S
 
 COMMIT_WAIT_S = 3 * BATCH_S
@@ -88,8 +88,8 @@ class EtcdCalls(SlowClient):
 
     def read_gauges(self, *names: str) -> list[int]:
         """Return the metric `etcd_debugging_mvcc_NAME_total` for each name."""
-        sample = Metrics(self.read_page("/metrics")).sample
-        return [int(sample.get(f"etcd_debugging_mvcc_{n}_total") or 0) for n in names]
+        sample = MetricSample.parse(self.read_page("/metrics"))
+        return [sample.integer(f"etcd_debugging_mvcc_{n}_total") or 0 for n in names]
 
     def advance(self, seconds: float | timedelta) -> None:
         """Sleep for `seconds`, then wait until etcd has revoked the expired leases."""

@@ -16,7 +16,7 @@ from miniet.probe.capture import read_capture
 from miniet.probe.counts import SeenCounts, count
 from miniet.probe.etcd_server import EtcdServer
 from miniet.probe.go_heap import read_heap
-from miniet.probe.metrics import Metrics
+from miniet.probe.metrics import MetricSample
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 from tests.support.served import wait_until
@@ -79,7 +79,7 @@ def test_status_is_read_without_metrics_or_process_access(
 ) -> None:
     with EtcdClient(etcd.client_url) as client:
         server = EtcdServer.open(client, None)
-        blind = replace(server, process=None, metrics=Metrics(""))
+        blind = replace(server, process=None, metrics=MetricSample.parse(""))
         seen = count(blind, None, samples=True)
     assert seen.counts.backend_size_bytes == server.status.dbSize
     assert {"put_total", "key_count", "raft_payload_bytes"} <= set(seen.unseen)

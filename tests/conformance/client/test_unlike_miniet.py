@@ -9,7 +9,7 @@ import pytest
 import miniet
 from miniet.client import EtcdClient
 from miniet.memory.process import read_process
-from miniet.probe.metrics import Metrics
+from miniet.probe.metrics import MetricSample
 from miniet.releases import CURRENT
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
@@ -43,7 +43,9 @@ def fill(client):
 
 def allocated_bytes(etcd):
     with urlopen(f"{etcd.client_url}/metrics") as page:
-        return Metrics(page.read().decode()).get("go_memstats_alloc_bytes_total")
+        return MetricSample.parse(page.read().decode()).integer(
+            "go_memstats_alloc_bytes_total"
+        )
 
 
 @pytest.mark.etcd

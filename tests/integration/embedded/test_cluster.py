@@ -14,7 +14,7 @@ import miniet
 from miniet.client import EtcdClient
 from miniet.embedded.cluster.member import Member
 from miniet.embedded.cluster.status import is_serving
-from miniet.probe.metrics import Metrics
+from miniet.probe.metrics import MetricSample
 from tests.support.served import wait_until
 
 CATCH_UP = 100
@@ -39,9 +39,9 @@ def put(member: Member, key: bytes) -> None:
         client.put(key)
 
 
-def metrics(member: Member) -> Metrics:
+def metrics(member: Member) -> MetricSample:
     with urllib.request.urlopen(f"http://{member.endpoint}/metrics") as page:
-        return Metrics(page.read().decode())
+        return MetricSample.parse(page.read().decode())
 
 
 def keys(member: Member, *, serializable: bool = False) -> list[bytes]:

@@ -13,7 +13,7 @@ import pytest
 import miniet
 from miniet.client import ClientError, watcher_of
 from miniet.common.units import KIB, MIB
-from miniet.probe.metrics import Metrics
+from miniet.probe.metrics import MetricSample
 from miniet.releases import release_of
 from tests.integration.node.test_compare_memory import binary_of
 from tests.integration.node.test_two_etcds import mib, on_etcd, second_of, write_keys
@@ -421,7 +421,7 @@ def first_compaction(etcd):
     start_s, revision = time.monotonic(), 0
     while revision <= 0:
         etcd.advance(0.2)
-        metrics = Metrics(etcd.read_page("/metrics")).sample
+        metrics = MetricSample.parse(etcd.read_page("/metrics"))
         revision = metrics.get("etcd_debugging_mvcc_compact_revision")
     return time.monotonic() - start_s, revision
 

@@ -4,7 +4,7 @@ from miniet.pb import rpc_pb2
 from miniet.probe.counts import SeenCounts, count
 from miniet.probe.etcd_server import EtcdView
 from miniet.probe.flags import Settings
-from miniet.probe.metrics import Metrics
+from miniet.probe.metrics import MetricSample
 from miniet.releases import release_of
 
 KEYS = "etcd_debugging_mvcc_keys_total"
@@ -30,7 +30,7 @@ def seen(
     view = EtcdView(
         status=status,
         release=release_of(release),
-        metrics=Metrics(text),
+        metrics=MetricSample.parse(text),
         settings=Settings(flags or {}, False),
     )
     return count(view, None, peer_count=peer_count, samples=True)

@@ -9,7 +9,7 @@ from miniet.probe.flags import (
     told_by_server,
     variables_in_force,
 )
-from miniet.probe.metrics import Metrics
+from miniet.probe.metrics import MetricSample
 from miniet.releases import release_of
 
 CATCH_UP = "snapshot-catchup-entries"
@@ -102,13 +102,13 @@ def test_config_file_uses_the_hyphenated_experimental_catch_up_key() -> None:
 def test_quota_and_gc_settings_are_read_from_metrics_and_status() -> None:
     page = "go_gc_gogc_percent 50\ngo_gc_gomemlimit_bytes 9.223372036854776e+18\n"
     status = rpc_pb2.StatusResponse(dbSizeQuota=5)
-    assert told_by_server(Metrics(page), status) == {
+    assert told_by_server(MetricSample.parse(page), status) == {
         "quota-backend-bytes": "5",
         "GOGC": "50",
         "GOMEMLIMIT": "off",
     }
     quota = "etcd_server_quota_backend_bytes 2.147483648e+09\n"
-    told = told_by_server(Metrics(quota), rpc_pb2.StatusResponse())
+    told = told_by_server(MetricSample.parse(quota), rpc_pb2.StatusResponse())
     assert told == {"quota-backend-bytes": str(2 << 30)}
 
 

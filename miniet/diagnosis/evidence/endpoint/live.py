@@ -33,10 +33,10 @@ from miniet.diagnosis.evidence.node.host import read_facts
 from miniet.diagnosis.evidence.options import Options
 from miniet.probe.capture import capture_etcd, own_capture
 from miniet.probe.etcd_process import POD_VARIABLE, start_of
-from miniet.probe.etcd_server import EtcdServer, scrape
+from miniet.probe.etcd_server import EtcdServer
 from miniet.probe.go_heap import go_memory, read_profile
 from miniet.probe.health import is_refused_by_learner
-from miniet.probe.metrics import Metrics, MetricSample
+from miniet.probe.metrics import MetricSample
 from miniet.probe.pages import Pages
 
 FILE_SCAN_BYTES_MAX = 2 << 30
@@ -95,13 +95,11 @@ def _read_member(client: EtcdClient, options: Options) -> Evidence:
     is_miniet = capture is not None
     pid = None if is_miniet else options.pid
     server = EtcdServer.open(client, pid, remote=options.remote)
-    samples = _samples(server.metrics.sample, server.pages, url, options)
+    samples = _samples(server.metrics, server.pages, url, options)
     heap = None
     if capture is None:
         if len(samples) > 1:  # read the status again, to match the later scrape
-            server = replace(
-                server, status=client.status(), metrics=Metrics(samples[1])
-            )
+            server = replace(server, status=client.status(), metrics=samples[1])
         heap = read_profile(server.pages) if options.pprof else None
         capture = capture_etcd(server, go_memory(server.metrics, heap), is_bounded=True)
     status = status_of(
@@ -169,7 +167,7 @@ def _samples(
     samples = [first]
     if first.series and options.interval_s:
         time.sleep(options.interval_s)
-        samples.append(scrape(pages).sample)
+        samples.append(pages.scrape())
     return tuple(replace(each, origin=url) for each in samples if each.series)
 
 

@@ -76,7 +76,7 @@ def scan_keys(
 
 def _requests_max(server: EtcdServer, capture: Capture) -> int:
     counts = capture.counts
-    entries = heap_items_max(server.metrics.sample)
+    entries = heap_items_max(server.metrics)
     if "index_key_count" not in capture.estimated:
         entries = counts.index_key_count
     # If the put counter is at least the number of revisions, it covers the store's

@@ -9,7 +9,7 @@ from miniet.diagnosis.evidence.endpoint.small_scan import scan_keys
 from miniet.diagnosis.evidence.key_sizes import KeyTally
 from miniet.pb import rpc_pb2
 from miniet.probe.flags import Settings
-from miniet.probe.metrics import Metrics
+from miniet.probe.metrics import MetricSample
 from tests.unit.diagnosis.doctor.members import scraped
 
 
@@ -30,7 +30,7 @@ def test_scan_reads_at_most_8_mib_of_adjacent_large_values(small_count):
     server = SimpleNamespace(
         client=SimpleNamespace(range=read),
         settings=Settings({}, False),
-        metrics=Metrics(""),
+        metrics=MetricSample.parse(""),
     )
     keys = scan_keys(server, scraped(keys=len(store), db=60).capture, KeyTally())
     assert MIB < sum(sent) <= 8 * MIB
