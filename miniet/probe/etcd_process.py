@@ -19,6 +19,7 @@ from miniet.client.errors import ClientError
 from miniet.memory.process import LISTEN
 from miniet.probe.flags import Form, Settings
 from miniet.probe.host_files import LOCAL, PROC, HostFiles
+from miniet.probe.metrics import START_JITTER_S
 from miniet.probe.sockets import tcp_sockets
 
 POD_VARIABLE = "KUBERNETES_SERVICE_HOST"
@@ -29,10 +30,6 @@ _ANY_ADDRESS = {"0.0.0.0", "::"}
 _SAME_S = 0.05
 """Start times that differ by fewer seconds than this belong to the same process. Their
 resolution is a hundredth of a second."""
-_OTHER_S = 1.5
-"""Start times that differ by at least this many seconds belong to different processes.
-The margin is needed because each start time is computed from the boot time, which is
-rounded to whole seconds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,7 +206,7 @@ def _checked(
 ) -> EtcdProcess:
     """Return `process`, or raise if it is certainly not the server at `endpoint`."""
     message = f"process {process.pid} is not the server at {endpoint.address}"
-    if _start_gap_s(process.pid, started_s) >= _OTHER_S:
+    if _start_gap_s(process.pid, started_s) >= START_JITTER_S:
         raise ClientError(message)
     if process.serves(endpoint) is False:
         # The process may be behind a proxy, so reject it only if another etcd listens

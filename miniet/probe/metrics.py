@@ -13,6 +13,9 @@ from prometheus_client.parser import text_string_to_metric_families
 from miniet.client.errors import ClientError
 
 STARTED = "process_start_time_seconds"
+COLLECTED = "go_memstats_last_gc_time_seconds"
+"""The time of the last GC stands in for the time of a saved scrape that has no
+timestamp. It is close enough, because Go runs a GC at least every two minutes."""
 START_JITTER_S = 1.5
 """Seconds by which the reported start time of one process can vary. It derives from the
 boot time, which is rounded to seconds."""

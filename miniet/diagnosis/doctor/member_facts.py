@@ -21,7 +21,7 @@ from miniet.memory.predict.limit import CACHE_BYTES
 from miniet.memory.predict.raft_log import CATCH_UP
 from miniet.probe.counts import ASSUMED_KEY_BYTES
 from miniet.probe.flags import locks_backend
-from miniet.probe.metrics import STARTED, MetricSample
+from miniet.probe.metrics import COLLECTED, STARTED, MetricSample
 from miniet.probe.traffic import Traffic
 from miniet.releases import QUOTA_BYTES, WAL_SEGMENT_BYTES, release_of
 
@@ -37,7 +37,6 @@ the ratio is at most 2."""
 _EMPTY_GOAL_BYTES = 2 * HEAP_MIN_BYTES
 """Below this heap size, the goal follows Go's minimum heap and does not reveal GOGC."""
 COLLECTIONS = "go_gc_duration_seconds_count"
-_COLLECTED = "go_memstats_last_gc_time_seconds"
 _OWN_PROCESSES_MAX = 4
 """A cgroup with more processes counts as shared. Besides etcd, a container may have an
 init process, a wrapper script and a probe."""
@@ -83,7 +82,7 @@ class MemberFacts(Traffic):
         started_s, last = self.sample.get(STARTED), self.counts.raft_last_index
         if started_s is None or not self.has_all_entries:
             return None
-        running_s = self.sample.get("go_memstats_last_gc_time_seconds") or started_s
+        running_s = self.sample.get(COLLECTED) or started_s
         for event in reversed(self.evidence.log.events if self.evidence.log else ()):
             if event.kind == "stop" and (event.time_s or inf) < running_s:
                 # This stop ended the previous process, so no older log line can
@@ -254,7 +253,7 @@ class MemberFacts(Traffic):
 
     def is_after_collection(self, time_s: float | None) -> bool:
         """Return whether `time_s` is at or after Go's last garbage collection."""
-        collected_s = self.sample.get(_COLLECTED)
+        collected_s = self.sample.get(COLLECTED)
         return bool(time_s and collected_s and time_s + 1 >= collected_s)
 
     def may_be_recent(self, count: int) -> bool:
@@ -287,7 +286,7 @@ class MemberFacts(Traffic):
         The time of Go's last collection serves as the time of the scrape.
         """
         started = self.sample.get(STARTED)
-        now_s = self.sample.get(_COLLECTED) or self.sample.time_s
+        now_s = self.sample.get(COLLECTED) or self.sample.time_s
         return max(0.0, now_s - started) if started and now_s else 0.0
 
     @property

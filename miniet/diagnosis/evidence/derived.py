@@ -23,7 +23,7 @@ from miniet.probe.etcd_server import EtcdView
 from miniet.probe.flags import TUNING, Form
 from miniet.probe.go_heap import go_memory
 from miniet.probe.health import parse_alarms
-from miniet.probe.metrics import MetricSample, split_series
+from miniet.probe.metrics import COLLECTED, MetricSample, split_series
 from miniet.releases import DEFAULT_RELEASE, Release, release_of
 
 _MODULE_PATHS = {
@@ -162,10 +162,8 @@ def _derive(evidence: Evidence, release: Release) -> Capture:
     if not evidence.capture.product and evidence.capture.process:
         # Read from the host files that the collector script saved.
         memory = evidence.capture.process
-    # Go runs a GC at least every two minutes, so the time of the last GC dates a saved
-    # scrape.
     times = [origin.time_s for origin in evidence.origins]
-    times.append(metrics.get("go_memstats_last_gc_time_seconds"))
+    times.append(metrics.get(COLLECTED))
     return Capture(
         label="",
         time_s=max(filter(None, times), default=time.time()),

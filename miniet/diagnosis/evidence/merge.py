@@ -26,7 +26,7 @@ from miniet.diagnosis.evidence.series import RESIDENT, gaps_between, join, time_
 from miniet.memory.prefix_table import KUBERNETES
 from miniet.probe.flags import GO_VARIABLES, TUNING, Form, is_same_value
 from miniet.probe.heap_profile import HeapProfile
-from miniet.probe.metrics import STARTED, MetricSample
+from miniet.probe.metrics import COLLECTED, STARTED, MetricSample
 
 _TRUST = (
     Kind.ENDPOINT, Kind.PROCESS, Kind.CAPTURE, Kind.METRICS, Kind.STATUS, Kind.HEAP,
@@ -34,9 +34,6 @@ _TRUST = (
 )  # fmt: skip
 """Kinds of sources, most trusted first. What a running server reports takes precedence
 over what a file configures."""
-_COLLECTED = "go_memstats_last_gc_time_seconds"
-"""The time of the last GC stands in for the time of a saved scrape that has no
-timestamp. It is close enough, because Go runs a GC at least every two minutes."""
 _HEAP = ("go_memstats_heap_inuse_bytes", "go_memstats_heap_idle_bytes")
 _PROFILE_FACTOR = 2
 """A heap profile is ignored if its in-use bytes exceed this multiple of the peak RSS or
@@ -145,7 +142,7 @@ def _samples(parts: Sequence[Evidence]) -> tuple[MetricSample, ...]:
     single = list(by_content.values())
     if not timed:
         return _in_order(single)
-    timed += (replace(s, time_s=s.time_s or s.get(_COLLECTED)) for s in single)
+    timed += (replace(s, time_s=s.time_s or s.get(COLLECTED)) for s in single)
     return tuple(sorted(timed, key=time_of))
 
 
@@ -199,7 +196,7 @@ def _heap(parts: Sequence[Evidence], notes: list[str]) -> HeapProfile | None:
 
 def _log(parts: Sequence[Evidence], notes: list[str]) -> LogDigest | None:
     times = [origin.time_s for part in parts for origin in part.origins]
-    times += [part.metric(_COLLECTED) for part in parts]
+    times += [part.metric(COLLECTED) for part in parts]
     latest_s = max(filter(None, times), default=None)
     return joined([part.log for part in parts if part.log], latest_s, notes)
 

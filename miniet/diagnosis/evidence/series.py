@@ -9,7 +9,7 @@ from itertools import pairwise
 from statistics import median_low
 
 from miniet.diagnosis.evidence.model import Evidence, Gap, History, Identity, Kind
-from miniet.probe.metrics import STARTED, MetricSample, series_name
+from miniet.probe.metrics import START_JITTER_S, STARTED, MetricSample, series_name
 
 RESIDENT = "process_resident_memory_bytes"
 DATABASE = {
@@ -113,7 +113,6 @@ _COUNTERS = (
     "etcd_mvcc_put_total",
     "etcd_network_client_grpc_sent_bytes_total",
 )
-_START_JITTER_S = 1.5
 GAP_STEPS = 2.5
 """Samples more than this many sampling intervals apart have a gap between them."""
 
@@ -143,8 +142,8 @@ def has_restarted(old: MetricSample, new: MetricSample) -> bool:
             return False
         # A clock adjustment also moves the reported start time. So count a later start
         # time as a restart only if it falls after `old` was scraped.
-        has_moved = b[STARTED] - a[STARTED] > _START_JITTER_S
-        if has_moved and b[STARTED] > time_of(old) - _START_JITTER_S:
+        has_moved = b[STARTED] - a[STARTED] > START_JITTER_S
+        if has_moved and b[STARTED] > time_of(old) - START_JITTER_S:
             return True
     return any(after < before for before, after in _counters(old, new))
 
@@ -162,7 +161,7 @@ def _is_same_process(one: MetricSample, other: MetricSample) -> bool:
     """
     a, b = one.series, other.series
     if STARTED in a and STARTED in b:
-        return abs(a[STARTED] - b[STARTED]) <= _START_JITTER_S
+        return abs(a[STARTED] - b[STARTED]) <= START_JITTER_S
     return all(max(pair) <= 2 * min(pair) for pair in _counters(one, other))
 
 

@@ -36,6 +36,7 @@ from miniet.errors import MinietError
 from miniet.memory import datadir
 from miniet.memory.capture import Capture
 from miniet.memory.datadir.place import find_place
+from miniet.memory.datadir.progress import Progress
 from miniet.memory.datadir.reader import read_without_database
 from miniet.memory.datadir.revisions import RevisionCounter, lease_set
 from miniet.probe.raft_log import list_snapshots
@@ -122,16 +123,10 @@ def read_data(path: Path, options: Options) -> Evidence:
 
 def read_keys(backend: Path, capture: Capture, options: Options) -> KeyFacts | None:
     """Count the keys in a running server's backend; None if it cannot be read."""
-    tally, done = KeyTally(uses_versions=False), 0
-
-    def advance(size: int) -> None:
-        nonlocal done
-        done += size
-        options.on_progress(min(done, total), total)
-
+    tally = KeyTally(uses_versions=False)
     try:
-        total = backend.stat().st_size
-        with closing(open_tree_file(backend, advance)) as file:
+        progress = Progress(backend.stat().st_size, options.on_progress)
+        with closing(open_tree_file(backend, progress.add)) as file:
             leases, _ = lease_set(lease for lease, _ in file.pairs(LEASE_BUCKET))
             counter = RevisionCounter(
                 capture.counts.compact_revision,
