@@ -126,15 +126,10 @@ def judge(run: MeasuredRun) -> Iterator[Judged]:
     environment = run.parameters.get("env", {})
     count = run.parameters.get("snapshot_count", "default")
     snapshot_count = None if count == "default" else count
-    model = GoModel(
-        run.profile,
-        snapshot_count=snapshot_count,
-        gogc=int(environment.get("GOGC", 100)),
-        madvdontneed={"madvdontneed=0": 0, "madvdontneed=1": 1}.get(
-            environment.get("GODEBUG", "")
-        ),
-        peer_count=run.parameters.get("nodes", 1) - 1,
-    )
+    flags = {name: str(value) for name, value in environment.items()}
+    if snapshot_count:
+        flags["snapshot-count"] = str(snapshot_count)
+    model = GoModel(run.profile, flags, peer_count=run.parameters.get("nodes", 1) - 1)
     player = _Player(run, model, snapshot_count)
     following = (*run.samples[1:], run.samples[-1])
     for sample, after in zip(run.samples, following, strict=True):

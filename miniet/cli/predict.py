@@ -400,7 +400,7 @@ class _Load:
         return f"etcd {self.profile.name} under this workload"
 
     def forecasts(self) -> Iterator[Forecast]:
-        model = GoModel.of_flags(self.profile, self.flags, peer_count=self.peer_count)
+        model = GoModel(self.profile, self.flags, peer_count=self.peer_count)
         for stage in self.workload.stages(self.profile):
             if stage.is_restarted:
                 model.restart()

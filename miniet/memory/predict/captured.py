@@ -77,7 +77,7 @@ def model_of(capture: Capture, *, peer_count: int | None = None) -> GoModel:
 
     Next, call `step_capture` for each capture of the process, in order.
     """
-    model = GoModel.of_flags(
+    model = GoModel(
         profile_of(capture.profile),
         capture.flags,
         peer_count=_peers(capture) if peer_count is None else peer_count,

@@ -2,7 +2,6 @@
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Self
 
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
@@ -48,31 +47,31 @@ class GoModel:
     def __init__(
         self,
         profile: Profile,
+        flags: Mapping[str, str] | None = None,
         *,
-        gogc: int = 100,
-        madvdontneed: int | None = None,
         peer_count: int = 0,
-        snapshot_count: int | None = None,
-        go_limit_bytes: int | None = None,
     ) -> None:
         """Model a process that has just started.
 
         Args:
-            gogc: the process's GOGC variable.
-            madvdontneed: the setting in its GODEBUG, 0 or 1; None for the default.
+            flags: its flags and environment variables, as in a `Capture`. A setting
+                that is missing, or that Go would reject, gets its default.
             peer_count: number of other members in its cluster.
-            snapshot_count: its --snapshot-count; None for the release's default.
-            go_limit_bytes: its GOMEMLIMIT; None for no limit.
         """
+        flags = flags or {}
         self._profile = profile
         self._peer_count = peer_count
+        snapshot_count = go_integer(flags.get("snapshot-count", ""))
         self._rule = profile.release.truncation(snapshot_count or None)
+        settings = flags.get("GODEBUG", "").split(",")
+        debug = dict(setting.partition("=")[::2] for setting in settings)
         keeps = profile.go.keeps_freed_pages
-        if madvdontneed is not None:
+        if (madvdontneed := go_integer(debug.get("madvdontneed", ""))) is not None:
             keeps = madvdontneed == 0
+        go_limit_bytes = parse_go_limit(flags.get("GOMEMLIMIT", ""))
         self._history = History(profile)
         self._heap = HeapPages(
-            gogc,
+            modeled_gogc(flags),
             keeps_freed=keeps,
             kept_share=profile.go.kept_share,
             limit_bytes=go_limit_bytes if profile.go.has_memory_limit else None,
@@ -82,28 +81,9 @@ class GoModel:
         self._is_restarted = False
         self._rested_s = 0.0
 
-    @classmethod
-    def of_flags(
-        cls, profile: Profile, flags: Mapping[str, str], *, peer_count: int = 0
-    ) -> Self:
-        """Model a process with the flags and environment variables of a `Capture`.
-
-        A setting that is missing, or that Go would reject, gets its default.
-        """
-        settings = flags.get("GODEBUG", "").split(",")
-        debug = dict(setting.partition("=")[::2] for setting in settings)
-        return cls(
-            profile,
-            gogc=modeled_gogc(flags),
-            madvdontneed=go_integer(debug.get("madvdontneed", "")),
-            peer_count=peer_count,
-            snapshot_count=go_integer(flags.get("snapshot-count", "")) or None,
-            go_limit_bytes=parse_go_limit(flags.get("GOMEMLIMIT", "")),
-        )
-
     def restart(self) -> None:
         """Model a restart on existing data; the next `step` is the first after it."""
-        self._history.restart()
+        self._history = History(self._profile)
         self._heap.restart()
         self._mapped.restart()
         self._before = Counts()

@@ -21,17 +21,6 @@ def heap_goal(live: float, gogc: int = 100) -> float:
 class HeapPages:
     """Tracks the resident size of Go's heap across calls of `GoModel.step`."""
 
-    __slots__ = (
-        "_churn",
-        "_gogc",
-        "_is_collected",
-        "_keeps_freed",
-        "_kept_share",
-        "_limit_bytes",
-        "_peak",
-        "_rest_s",
-    )
-
     def __init__(
         self,
         gogc: int,

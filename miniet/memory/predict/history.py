@@ -30,8 +30,6 @@ class KeyArray:
     and the slice's capacity shrinks. When the slice grows, only its items are copied.
     """
 
-    __slots__ = ("_go", "capacity", "length", "slots")
-
     def __init__(self, go: Go) -> None:
         self._go = go
         self.length = 0
@@ -55,31 +53,8 @@ class KeyArray:
 class History:
     """Tracks the sizes of etcd's slices, maps and buffers that depend on past load."""
 
-    __slots__ = (
-        "_arrays",
-        "_compact_revision",
-        "_first_index",
-        "_log_start",
-        "_profile",
-        "_put_total",
-        "_revision",
-        "array_count",
-        "array_slots",
-        "buffer_count",
-        "channel_count_max",
-        "is_stale_gone",
-        "log_slots",
-        "stale_bytes",
-        "stale_count",
-        "watcher_count_max",
-    )
-
     def __init__(self, profile: Profile) -> None:
         self._profile = profile
-        self.restart()
-
-    def restart(self) -> None:
-        """Reset the state to that of a new process that loads its data from disk."""
         self._arrays: tuple[KeyArray, KeyArray] | None = None
         self._compact_revision: int | None = None
         self._first_index = 0

@@ -441,7 +441,7 @@ class _Member:
             raft_data_bytes=0,
             raft_reloaded_count=0,
         )
-        model = GoModel.of_flags(self.profile, self.flags, peer_count=self.peer_count)
+        model = GoModel(self.profile, self.flags, peer_count=self.peer_count)
         heap = model.step(counts, measured=self.measured).live_heap.likely
         tables = fitted.RUNTIME_SHARE * heap
         return round(heap + tables) + stacks(counts, self.profile).likely

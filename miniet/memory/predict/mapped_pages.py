@@ -28,8 +28,6 @@ def defragmented_length(size: int, step_bytes: int) -> int:
 class MappedPages:
     """Tracks the resident size of the backend's file across a `GoModel`'s steps."""
 
-    __slots__ = ("_before", "_file", "_is_dense", "_pages", "_step_bytes")
-
     def __init__(self, step_bytes: int = 0) -> None:
         """Start with an empty file.
 

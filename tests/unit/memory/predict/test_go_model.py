@@ -6,7 +6,7 @@ import pytest
 
 from miniet.memory.counts import Counts
 from miniet.memory.predict import GoModel, memory_limit, profile_of
-from miniet.memory.predict.go_model import WIDTH_MAX
+from miniet.memory.predict.go_model import WIDTH_MAX, modeled_gogc
 
 MIB = 2**20
 LOADED = Counts(
@@ -61,7 +61,7 @@ def test_etcd_version_that_uses_madv_free_keeps_freed_pages_resident() -> None:
 
 
 def test_madvdontneed_lowers_the_predicted_rss_of_etcd_3_4_9() -> None:
-    model = GoModel(profile_of("3.4.9"), madvdontneed=1)
+    model = GoModel(profile_of("3.4.9"), {"GODEBUG": "madvdontneed=1"})
     model.step(LOADED)
     assert model.step(DEFRAGMENTED, idle_s=480).resident.likely < 1_300 * MIB
 
@@ -102,7 +102,7 @@ def test_peers_increase_the_live_heap() -> None:
 def test_model_honors_godebug_and_gogc() -> None:
     rested = []
     for flags in ({}, {"GODEBUG": "gctrace=1,madvdontneed=0"}, {"GOGC": "25"}):
-        model = GoModel.of_flags(profile_of("3.4"), flags)
+        model = GoModel(profile_of("3.4"), flags)
         loaded = model.step(LOADED).resident.likely
         rested.append((loaded, model.step(DEFRAGMENTED, idle_s=480).resident.likely))
     default, keeping, thrifty = rested
@@ -112,7 +112,7 @@ def test_model_honors_godebug_and_gogc() -> None:
 
 def test_non_numeric_flag_values_fall_back_to_defaults() -> None:
     odd = {"GOGC": "off", "GODEBUG": "madvdontneed", "snapshot-count": ""}
-    model = GoModel.of_flags(profile_of("3.5"), odd)
+    model = GoModel(profile_of("3.5"), odd)
     assert model.step(LOADED) == GoModel(profile_of("3.5")).step(LOADED)
 
 
@@ -122,8 +122,9 @@ def test_non_numeric_flag_values_fall_back_to_defaults() -> None:
 )
 def test_gogc_of_a_capture_is_modeled_as_that_value(text, gogc):
     profile, flags = profile_of("3.4"), {"GOGC": text}
-    expected = GoModel(profile, gogc=gogc).step(LOADED)
-    assert GoModel.of_flags(profile, flags).step(LOADED) == expected
+    assert modeled_gogc(flags) == gogc
+    expected = GoModel(profile, {"GOGC": str(gogc)}).step(LOADED)
+    assert GoModel(profile, flags).step(LOADED) == expected
 
 
 def test_gogc_0_needs_no_higher_memory_limit_than_gogc_1():

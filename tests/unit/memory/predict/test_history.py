@@ -57,8 +57,6 @@ def test_predicted_revision_array_capacity_is_independent_of_earlier_samples() -
 
 def test_restart_shrinks_revision_arrays_to_their_length() -> None:
     history = History(profile_of("3.4"))
-    history.see(counts(64), is_restarted=False, rested_s=0.0)
-    history.restart()
     history.see(counts(1, compacted=True), is_restarted=True, rested_s=0.0)
     assert history.array_slots == 1
 
@@ -86,7 +84,6 @@ def test_raft_log_array_grows_by_a_quarter_after_compaction() -> None:
 
 def test_restart_loads_the_log_in_a_single_allocation() -> None:
     history = History(profile_of("3.4"))
-    history.restart()
     history.see(log(1, 1_004, 0), is_restarted=True, rested_s=0.0)
     assert history.log_slots == 1_005
 

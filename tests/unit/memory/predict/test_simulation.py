@@ -188,7 +188,7 @@ def one_client_load(seed):
 
 
 def predicted(load, profile):
-    model = GoModel(profile, snapshot_count=load.snapshot_count)
+    model = GoModel(profile, {"snapshot-count": str(load.snapshot_count)})
     return [model.step(stage.counts) for stage in load.stages(profile)]
 
 
