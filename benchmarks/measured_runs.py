@@ -11,18 +11,14 @@ import re
 import zlib
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
+from math import ceil
 from pathlib import Path
 from typing import Any
 
 from miniet.memory.counts import Counts
 from miniet.memory.etcd_sizes import FILE_BYTES_MIN
-from miniet.memory.predict import (
-    GoModel,
-    PlannedMember,
-    Prediction,
-    Profile,
-    profile_of,
-)
+from miniet.memory.predict import GoModel, Prediction, Profile, profile_of
+from miniet.memory.predict.planned_member import PlannedMember
 from miniet.releases import CATCHUP_ENTRIES
 
 DATA = Path(__file__).parent / "data"
@@ -165,6 +161,42 @@ def _sample(row: dict[str, Any]) -> Sample:
     )
 
 
+class ReplayedMember(PlannedMember):
+    """A `PlannedMember` with the actions that only the measured runs have."""
+
+    _held_response = 0
+
+    def read(self, value_bytes: int) -> None:
+        """Model small reads whose values total `value_bytes`."""
+        self._read_bytes += value_bytes
+
+    def revoke_all(self) -> None:
+        """Revoke all leases and delete their keys.
+
+        Their elements stay in the expiry heap until the leases would have expired.
+        """
+        count, attached = self._leases, self._attached
+        self._leases = self._attached = 0
+        if attached:
+            self.delete(attached, per_txn=ceil(attached / max(1, count)))
+        self._append(count - min(count, attached), 28)
+
+    def hold_responses(self, response_bytes: int) -> None:
+        """Hold `response_bytes` of range responses that clients do not read."""
+        self._held_response = response_bytes
+
+    def restart(self) -> None:
+        super().restart()
+        self._held_response = 0
+
+    def counts(self) -> Counts:
+        return replace(
+            super().counts(),
+            response_in_flight_bytes=self._held_response,
+            response_in_flight_bytes_max=max(self._response_max, self._held_response),
+        )
+
+
 class _Player:
     """Replays the actions of a measured run on a `PlannedMember`.
 
@@ -177,7 +209,7 @@ class _Player:
         self._run = run
         self._p = p = run.parameters
         self._model = model
-        self._member = PlannedMember(
+        self._member = ReplayedMember(
             run.profile,
             snapshot_count=snapshot_count,
             catch_up=p.get("catchup_entries", CATCHUP_ENTRIES),

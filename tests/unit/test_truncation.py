@@ -5,7 +5,8 @@ import re
 import pytest
 
 from miniet.client import EtcdClient
-from miniet.memory.predict import PlannedMember, profile_of
+from miniet.memory.predict import profile_of
+from miniet.memory.predict.planned_member import PlannedMember
 from miniet.memory.predict.raft_log import LogLength
 from miniet.probe.raft_log import LogRule
 from miniet.releases import CURRENT, LogPosition, release_of

@@ -31,7 +31,6 @@ from miniet.memory.predict.captured import (
 )
 from miniet.memory.predict.go_model import GoModel
 from miniet.memory.predict.limit import MemoryLimit, memory_limit
-from miniet.memory.predict.planned_member import PlannedMember
 from miniet.memory.predict.prediction import Band, Prediction
 from miniet.memory.predict.profiles import Profile, profile_of
 from miniet.memory.predict.workload import Workload
@@ -40,7 +39,6 @@ __all__ = [
     "Band",
     "GoModel",
     "MemoryLimit",
-    "PlannedMember",
     "Prediction",
     "Profile",
     "Workload",

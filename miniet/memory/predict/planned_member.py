@@ -87,7 +87,7 @@ class PlannedMember:
         self._connections = self._streams = 0
         self._watchers = self._range_watchers = self._watched_keys = 0
         self._watcher_key_bytes = 0
-        self._held_response = self._response_max = self._range_max = 0
+        self._response_max = self._range_max = 0
         self._append(entry_count, BOOT_ENTRY_BYTES)
 
     @property
@@ -235,10 +235,6 @@ class PlannedMember:
         self._snapshot_range = (self._snapshot_index, self._snapshot_index)
         self._start(2)
 
-    def read(self, value_bytes: int) -> None:
-        """Model small reads whose values total `value_bytes`."""
-        self._read_bytes += value_bytes
-
     def range_at_once(
         self, count: int, response_bytes: int, *, read_bytes: int | None = None
     ) -> None:
@@ -251,10 +247,6 @@ class PlannedMember:
         self._range_max = max(self._range_max, response_bytes)
         self._read_bytes += count * (read_bytes or response_bytes)
 
-    def hold_responses(self, response_bytes: int) -> None:
-        """Hold `response_bytes` of range responses that clients do not read."""
-        self._held_response = response_bytes
-
     def grant(self, count: int, *, in_flight: int = 1) -> None:
         """Grant `count` leases."""
         self._in_flight = in_flight
@@ -262,17 +254,6 @@ class PlannedMember:
         self._queued += count
         self._leases_max = max(self._leases, self._leases_max)
         self._append(count, 28)
-
-    def revoke_all(self) -> None:
-        """Revoke all leases and delete their keys.
-
-        Their elements stay in the expiry heap until the leases would have expired.
-        """
-        count, attached = self._leases, self._attached
-        self._leases = self._attached = 0
-        if attached:
-            self.delete(attached, per_txn=ceil(attached / max(1, count)))
-        self._append(count - min(count, attached), 28)
 
     def connect(
         self,
@@ -337,8 +318,7 @@ class PlannedMember:
             range_watcher_count=self._range_watchers,
             watched_key_count=self._watched_keys,
             watcher_key_bytes=self._watcher_key_bytes,
-            response_in_flight_bytes=self._held_response,
-            response_in_flight_bytes_max=max(self._response_max, self._held_response),
+            response_in_flight_bytes_max=self._response_max,
             range_response_bytes_max=self._range_max,
         )
 

@@ -1,9 +1,10 @@
 """Counts of loads, against those that real members had."""
 
 import pytest
+from measured_runs import ReplayedMember
 
-from miniet.memory.predict import PlannedMember, profile_of
-from miniet.memory.predict.planned_member import BOOT_ENTRIES, pair_bytes
+from miniet.memory.predict import profile_of
+from miniet.memory.predict.planned_member import BOOT_ENTRIES, PlannedMember, pair_bytes
 
 MIB = 2**20
 
@@ -125,7 +126,7 @@ def test_file_shrinks_only_when_defragmented() -> None:
 
 
 def test_revoking_leases_deletes_their_keys() -> None:
-    plan = member()
+    plan = ReplayedMember(profile_of("3.4"))
     plan.grant(10)
     plan.put(30, keys=30, key_bytes=8, value_bytes=8, is_leased=True)
     held = plan.counts()
