@@ -6,8 +6,8 @@ from typing import NoReturn
 
 import click
 
-from miniet.cli.bounds import hide_bounds
 from miniet.cli.errors import give_up
+from miniet.cli.types import hide_bounds
 from miniet.errors import MinietError
 
 port_option = click.option(

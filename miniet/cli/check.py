@@ -10,9 +10,9 @@ from pathlib import Path
 
 import click
 
-from miniet.cli.bounds import hide_bounds
 from miniet.cli.errors import give_up
 from miniet.cli.signals import exit_on_signals
+from miniet.cli.types import hide_bounds
 from miniet.clock import monotonic
 from miniet.common.commands import join
 from miniet.common.system import unsupported

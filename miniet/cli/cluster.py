@@ -8,8 +8,8 @@ from collections.abc import Iterable, Sequence
 
 import click
 
-from miniet.cli.bounds import hide_bounds
 from miniet.cli.signals import exit_on_signals
+from miniet.cli.types import hide_bounds
 from miniet.common.commands import join
 from miniet.common.terminal import escape_lines
 from miniet.embedded.cluster.cluster import Cluster

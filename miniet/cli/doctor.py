@@ -6,19 +6,18 @@ from pathlib import Path
 
 import click
 
-from miniet.cli.bounds import hide_bounds
 from miniet.cli.html_report import html_option, save_report
 from miniet.cli.prometheus import prometheus_options
 from miniet.cli.reading import read_members
 from miniet.cli.target import (
     credentials_options,
+    memory_limit_option,
     pid_option,
     sources_argument,
     wal_dir_option,
 )
-from miniet.cli.types import Count, Size
+from miniet.cli.types import Count, hide_bounds
 from miniet.client import Credentials
-from miniet.common.units import MIB
 from miniet.diagnosis.doctor.api import diagnose
 from miniet.diagnosis.evidence import Evidence
 from miniet.diagnosis.evidence.node.collector import collector_script
@@ -40,11 +39,7 @@ def _print_collector(context: click.Context, _: click.Parameter, is_set: bool) -
 @click.command("doctor")
 @prometheus_options
 @sources_argument
-@click.option(
-    "--memory-limit",
-    type=Size(MIB),
-    help="The members' memory limit, if the sources do not show it.",
-)
+@memory_limit_option
 @click.option(
     "--cluster",
     is_flag=True,
@@ -80,7 +75,7 @@ def _print_collector(context: click.Context, _: click.Parameter, is_set: bool) -
 def command(
     sources: tuple[str, ...],
     *,
-    memory_limit: int | None,
+    memory_limit_bytes: int | None,
     cluster: bool,
     pid: int | None,
     wal_dir: str | None,
@@ -116,7 +111,7 @@ def command(
         credentials=credentials,
         pid=pid,
         wal_dir=wal_dir,
-        memory_limit_bytes=memory_limit,
+        memory_limit_bytes=memory_limit_bytes,
     )
     judge = partial(diagnose, credentials=credentials, listing_clients=listing_clients)
     reports = [MemberReport(member, judge(member)) for member in members]

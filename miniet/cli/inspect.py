@@ -4,7 +4,6 @@ import json
 
 import click
 
-from miniet.cli.bounds import hide_bounds
 from miniet.cli.errors import give_up
 from miniet.cli.progress import progress
 from miniet.cli.target import (
@@ -13,6 +12,7 @@ from miniet.cli.target import (
     drop_userinfo,
     wal_dir_option,
 )
+from miniet.cli.types import hide_bounds
 from miniet.client import ClientError, Credentials, EtcdClient
 from miniet.client.endpoint import is_path
 from miniet.errors import MinietError

@@ -7,7 +7,6 @@ from dataclasses import dataclass
 
 import click
 
-from miniet.cli.bounds import hide_bounds
 from miniet.cli.errors import give_up
 from miniet.cli.pages.memory import file_notes
 from miniet.cli.progress import progress
@@ -20,6 +19,7 @@ from miniet.cli.target import (
     target_argument,
     wal_dir_option,
 )
+from miniet.cli.types import hide_bounds
 from miniet.client import ClientError, Credentials, EtcdClient
 from miniet.client.endpoint import is_path
 from miniet.common.directories import TemporaryDirectory

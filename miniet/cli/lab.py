@@ -8,14 +8,13 @@ from pathlib import Path
 import click
 from click.core import ParameterSource
 
-from miniet.cli.bounds import hide_bounds
 from miniet.cli.errors import give_up
 from miniet.cli.html_report import save_report
 from miniet.cli.progress import progress_line
 from miniet.cli.signals import exit_on_signals
 from miniet.cli.structure_names import with_synonyms
 from miniet.cli.target import choose_endpoint, drop_userinfo
-from miniet.cli.types import Duration
+from miniet.cli.types import Duration, hide_bounds
 from miniet.client import NO_CREDENTIALS
 from miniet.common.commands import join
 from miniet.common.table import WIDTH

@@ -8,14 +8,13 @@ from typing import Any, Self
 
 import click
 
-from miniet.cli.bounds import hide_bounds
 from miniet.cli.errors import give_up
 from miniet.cli.pages.costs import when
 from miniet.cli.pages.forecast import Forecast, forecast_page
 from miniet.cli.pages.memory import file_notes
 from miniet.cli.reading import read_files, read_member, require_counts
 from miniet.cli.target import credentials_options, drop_userinfo, wal_dir_option
-from miniet.cli.types import Count
+from miniet.cli.types import Count, hide_bounds
 from miniet.client import Credentials
 from miniet.common.units import parse_size
 from miniet.diagnosis.doctor.case import Case

@@ -23,25 +23,6 @@ from miniet.memory.predict import GoModel, Prediction, model_of, step_capture
 from miniet.memory.prefixes import PrefixTally
 
 
-class Forecast:
-    """Predicts a Go etcd's memory from successive captures of one member."""
-
-    def __init__(self) -> None:
-        self._model: GoModel | None = None
-        self._before: Capture | None = None
-
-    def step(self, capture: Capture) -> Prediction:
-        """Predict the memory at this capture, taking earlier ones into account."""
-        before, self._before = self._before, capture
-        if self._model is None or before is None or _is_another(capture, before):
-            self._model = model_of(capture)
-            before = None
-        idle_s = 0.0
-        if before and before.counts.raft_last_index == capture.counts.raft_last_index:
-            idle_s = max(0.0, capture.time_s - before.time_s)
-        return step_capture(self._model, capture, idle_s=idle_s)
-
-
 class Reader:
     """Reads one member, repeatedly if needed, and predicts a Go etcd's memory."""
 
@@ -61,7 +42,8 @@ class Reader:
         """The first endpoint among the sources, or else the first file."""
         self._pid = pid
         self._credentials = credentials
-        self._forecast = Forecast()
+        self._model: GoModel | None = None
+        self._before: Capture | None = None
         self._wal_dir = wal_dir
         self._has_printed_notes = False
         self.ledger = Ledger()
@@ -84,7 +66,17 @@ class Reader:
         capture = self._capture(label)
         if not (capture.go or capture.process):
             require_counts(capture, self.target)
-        return capture, self._forecast.step(capture)
+        return capture, self._predict(capture)
+
+    def _predict(self, capture: Capture) -> Prediction:
+        """Predict the memory at this capture, taking earlier ones into account."""
+        before, self._before = self._before, capture
+        idle_s = 0.0
+        if self._model is None or before is None or _is_another(capture, before):
+            self._model = model_of(capture)
+        elif before.counts.raft_last_index == capture.counts.raft_last_index:
+            idle_s = max(0.0, capture.time_s - before.time_s)
+        return step_capture(self._model, capture, idle_s=idle_s)
 
     def _capture(self, label: str) -> Capture:
         # Show a progress bar only for the first reading. Later, it would disturb the
@@ -108,6 +100,11 @@ class Reader:
         return replace(capture, label=label or capture.label)
 
 
+def _collect(source: str | Path, **options: Any) -> Evidence:
+    with exit_on_signals(), progress("Reading") as advance:
+        return collect(source, on_progress=advance, **options)
+
+
 def read_member(
     source: str | Path, *, credentials: Credentials, **options: Any
 ) -> Evidence:
@@ -118,14 +115,7 @@ def read_member(
     """
     if isinstance(source, str):
         source = choose_endpoint(source, credentials)
-    with exit_on_signals(), progress("Reading") as advance:
-        evidence = collect(
-            source,
-            credentials=credentials,
-            interval_s=0,
-            on_progress=advance,
-            **options,
-        )
+    evidence = _collect(source, credentials=credentials, interval_s=0, **options)
     print_notes(evidence.notes)
     return evidence
 
@@ -164,24 +154,15 @@ def _is_another(capture: Capture, before: Capture) -> bool:
 
 
 def read_files(
-    path: str,
-    *,
-    tally: PrefixTally | None = None,
-    wal_dir: str | None = None,
+    path: str, *, tally: PrefixTally | None = None, wal_dir: str | None = None
 ) -> Capture:
     """Read a file or folder of any supported kind, and show the progress.
 
     Raises:
         EvidenceError, DataError: as `collect`; or there are no keys for `tally`.
     """
-    with exit_on_signals(), progress("Reading") as advance:
-        evidence = collect(
-            path if path == "-" else Path(path),
-            keys=False,
-            tally=tally,
-            wal_dir=wal_dir,
-            on_progress=advance,
-        )
+    source = path if path == "-" else Path(path)
+    evidence = _collect(source, keys=False, tally=tally, wal_dir=wal_dir)
     has_keys = any(origin.kind is Kind.DATA for origin in evidence.origins)
     if tally is not None and (not has_keys or evidence.keys):
         raise EvidenceError(

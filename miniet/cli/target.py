@@ -7,10 +7,11 @@ from typing import Any
 
 import click
 
-from miniet.cli.bounds import hide_bounds
+from miniet.cli.types import Size, hide_bounds
 from miniet.client import ClientError, Credentials, EtcdClient
 from miniet.client.endpoint import is_path, split_endpoints, without_userinfo
 from miniet.common.terminal import escape
+from miniet.common.units import MIB
 
 _Command = Callable[..., Any]
 _PROBE_TIMEOUT_S = 5.0
@@ -19,6 +20,12 @@ pid_option = click.option(
     type=hide_bounds(click.IntRange(min=1)),
     metavar="N",
     help="Process ID of a local etcd, if it is not found automatically.",
+)
+memory_limit_option = click.option(
+    "--memory-limit",
+    "memory_limit_bytes",
+    type=Size(MIB),
+    help="The members' memory limit, if the sources do not show it.",
 )
 wal_dir_option = click.option(
     "--wal-dir",

@@ -1,4 +1,4 @@
-"""Option types that accept `100k`, `1e6` and `5m`."""
+"""Option types that accept `100k`, `1e6` and `5m`, or that hide their range."""
 
 from contextlib import suppress
 from typing import Any
@@ -72,3 +72,13 @@ class Size(click.IntRange):
         if count > self._most:
             self.fail(f"{value!r} is more than {size(self._most)}.", param, ctx)
         return count
+
+
+def hide_bounds(bounded: click.IntRange) -> Any:
+    """Return a type that converts like `bounded`, without `[1<=x<=7]` in the help."""
+
+    def integer(value: Any) -> int:
+        number: int = bounded.convert(value, None, None)
+        return number
+
+    return integer

@@ -13,14 +13,14 @@ from miniet.cli.prometheus import prometheus_options
 from miniet.cli.reading import read_members
 from miniet.cli.target import (
     credentials_options,
+    memory_limit_option,
     pid_option,
     sources_argument,
     wal_dir_option,
 )
-from miniet.cli.types import Duration, Size
+from miniet.cli.types import Duration
 from miniet.client import ClientError, Credentials
 from miniet.client.endpoint import is_path, split_endpoints
-from miniet.common.units import MIB
 from miniet.diagnosis.doctor.api import diagnose
 from miniet.diagnosis.evidence import Evidence, collect_members
 from miniet.diagnosis.pages.cluster_page import MemberReport
@@ -37,12 +37,7 @@ _POLL_S = 5
 @prometheus_options
 @sources_argument
 @click.option("--cluster", is_flag=True, help="Also read the other members.")
-@click.option(
-    "--memory-limit",
-    "memory_limit_bytes",
-    type=Size(MIB),
-    help="The members' memory limit, if the sources do not show it.",
-)
+@memory_limit_option
 @port_option
 @click.option(
     "--interval",

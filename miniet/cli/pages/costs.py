@@ -5,11 +5,7 @@ from dataclasses import replace
 
 from miniet.memory.capture import Capture, Source
 from miniet.memory.components import COUNTERPARTS, Component, GoComponent
-from miniet.memory.predict.component_bytes import (
-    measured_bytes,
-    predicted_bytes,
-)
-from miniet.memory.predict.prediction import Band, Prediction
+from miniet.memory.predict.prediction import NOTHING, Band, Prediction
 from miniet.report.sheet import Column, Scale, Sheet, error_text
 
 _BAND = (
@@ -17,33 +13,41 @@ _BAND = (
     Column(name="likely", group="etcd, predicted"),
     Column(name="high", group="etcd, predicted"),
 )
-_Row = tuple[str, int | None, int | None, Band | None]
+_Row = tuple[str, int | None, int | None, Band]
 """A name and three sizes in bytes: traced in Python, measured in Go, predicted for
 Go."""
 
 
-def component_sheet(capture: Capture, prediction: Prediction | None) -> Sheet:
+def component_sheet(capture: Capture, prediction: Prediction) -> Sheet:
     """Return the bytes of each component: traced, by heap profile, and predicted."""
     traced = capture.traced
-    rows = [_component_row(component, capture, prediction) for component in Component]
-    rows.append(
-        (
-            "other",
-            traced.other_bytes if traced else None,
-            measured_bytes(capture, (GoComponent.FIXED,)),
-            predicted_bytes(prediction, (GoComponent.FIXED,)),
+    profile = capture.go.bytes_by_component if capture.go else None
+
+    def row(name: str, traced_bytes: int | None, parts: Sequence[str]) -> _Row:
+        measured = None if profile is None else sum(profile.get(p, 0) for p in parts)
+        predicted = sum((prediction.components.get(p, NOTHING) for p in parts), NOTHING)
+        return name, traced_bytes, measured, predicted
+
+    rows = [
+        row(
+            component.label,
+            traced.bytes_by_component.get(component, 0) if traced else None,
+            COUNTERPARTS[component],
         )
+        for component in Component
+    ]
+    rows.append(
+        row("other", traced.other_bytes if traced else None, [GoComponent.FIXED])
     )
-    rows = [row for row in rows if any(_weighs(cell) for cell in row[1:])]
+    rows = [each for each in rows if any(_sizes([each]))]
     if not rows:
         return Sheet(title="", columns=(Column(name="component"),), rows=())
-    profile = capture.go.bytes_by_component if capture.go else None
     rows.append(
         (
             "total",
             traced.total_bytes if traced else None,
             sum(profile.values()) if profile else None,
-            prediction.live_heap if prediction else None,
+            prediction.live_heap,
         )
     )
     scale = Scale.of(_sizes(rows))
@@ -110,27 +114,11 @@ def when(capture: Capture) -> str:
     return "now" if capture.source is Source.SERVER else "after a restart"
 
 
-def _component_row(
-    component: Component, capture: Capture, prediction: Prediction | None
-) -> _Row:
-    traced = capture.traced
-    return (
-        component.label,
-        traced.bytes_by_component.get(component, 0) if traced else None,
-        measured_bytes(capture, COUNTERPARTS[component]),
-        predicted_bytes(prediction, COUNTERPARTS[component]),
-    )
-
-
-def _weighs(cell: int | Band | None) -> bool:
-    return bool(cell.high if isinstance(cell, Band) else cell)
-
-
 def _sizes(rows: Sequence[_Row]) -> list[int | None]:
     return [
         size
         for _, traced, measured, band in rows
-        for size in (traced, measured, band.high if band else None)
+        for size in (traced, measured, band.high)
     ]
 
 
@@ -140,10 +128,7 @@ def _cells(rows: Sequence[_Row], scale: Scale) -> list[list[str]]:
             name,
             scale.cell(traced),
             scale.cell(measured),
-            *(
-                scale.estimate(getattr(band, end) if band else None)
-                for end in ("low", "likely", "high")
-            ),
+            *map(scale.estimate, (band.low, band.likely, band.high)),
         ]
         for name, traced, measured, band in rows
     ]

@@ -5,8 +5,7 @@ from collections.abc import Iterator
 from miniet.cli.pages.costs import component_sheet, process_of_go_sheet
 from miniet.cli.pages.held import held_sheet
 from miniet.common.units import counted, utc
-from miniet.diagnosis.doctor.ledger import Ledger, ledger_of
-from miniet.diagnosis.evidence.model import Evidence
+from miniet.diagnosis.doctor.ledger import Ledger
 from miniet.diagnosis.pages.ledger import container_blocks, resident_sheet
 from miniet.memory.capture import Capture, Source
 from miniet.memory.predict.prediction import Prediction
@@ -22,15 +21,8 @@ _RUNNING = (
 )
 
 
-def capture_page(
-    capture: Capture, prediction: Prediction | None = None, ledger: Ledger | None = None
-) -> Document:
-    """Return a page about a capture: its counts, heap usage and process memory.
-
-    Args:
-        ledger: the ledger of all the evidence; by default, built from the capture.
-    """
-    ledger = ledger or ledger_of(Evidence(capture=capture))
+def capture_page(capture: Capture, prediction: Prediction, ledger: Ledger) -> Document:
+    """Return a page about a capture: its counts, heap usage and process memory."""
     is_in_use = (
         capture.source is Source.DIRECTORY and capture.files and capture.files.is_in_use
     )
@@ -42,10 +34,9 @@ def capture_page(
         component_sheet(capture, prediction),
         *container_blocks(ledger),
         resident_sheet(ledger),
+        process_of_go_sheet(capture, prediction),
+        *map(Paragraph, _doubts(capture)),
     ]
-    if prediction:
-        blocks.append(process_of_go_sheet(capture, prediction))
-    blocks += map(Paragraph, _doubts(capture))
     return Document(f"Memory of {capture_label(capture)}", blocks)
 
 
@@ -89,9 +80,7 @@ def _doubts(capture: Capture) -> Iterator[str]:
         yield "Process memory is unavailable. For a server on this host, pass --pid."
 
 
-def memory_page(
-    capture: Capture, prediction: Prediction | None = None, ledger: Ledger | None = None
-) -> Page:
+def memory_page(capture: Capture, prediction: Prediction, ledger: Ledger) -> Page:
     """Return the report of a capture, with a flame graph if tracing was on."""
     traced, flames = capture.traced, []
     if traced is not None:

@@ -9,9 +9,11 @@ from pathlib import Path
 
 from miniet.cli.pages.memory import capture_page
 from miniet.diagnosis.doctor.diagnosis import diagnose
+from miniet.diagnosis.doctor.ledger import ledger_of
 from miniet.diagnosis.evidence import Evidence
 from miniet.diagnosis.pages.doctor_page import doctor_page
 from miniet.diagnosis.pages.prefixes import keys_page
+from miniet.memory.capture import Capture
 from miniet.report import text
 from miniet.report.growth import growth_page
 from miniet.tools.lab.run import Stage
@@ -22,20 +24,26 @@ from tests.unit.diagnosis.doctor.members import on_host
 GOLDEN = Path(__file__).parent / "golden"
 
 
+def _capture_text(capture: Capture, stage: Stage) -> str:
+    assert stage.prediction is not None
+    ledger = ledger_of(Evidence(capture=capture))
+    return text.write(capture_page(capture, stage.prediction, ledger))
+
+
 def _capture() -> str:
     stage = records.run().variants[0].stages[1]
-    return text.write(capture_page(stage.capture, stage.prediction))
+    return _capture_text(stage.capture, stage)
 
 
 def _traced() -> str:
     stage = records.run().variants[0].stages[1]
     capture = replace(stage.capture, traced=records.traced())
-    return text.write(capture_page(capture, stage.prediction))
+    return _capture_text(capture, stage)
 
 
 def _capture_of_etcd() -> str:
     stage = records.real_run().variants[0].stages[1]
-    return text.write(capture_page(stage.capture, stage.prediction))
+    return _capture_text(stage.capture, stage)
 
 
 def _growth() -> str:
