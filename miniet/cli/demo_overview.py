@@ -21,9 +21,9 @@ from miniet.releases import DEFAULT_RELEASE
 from miniet.report import text
 from miniet.tools.demo import five_structures, page
 from miniet.tools.demo.tracing import trace_only_marks, use_one_frame
-from miniet.tools.lab import LabError, Options
+from miniet.tools.lab.errors import LabError
 from miniet.tools.lab.run import Variant
-from miniet.tools.lab.runner import Lab
+from miniet.tools.lab.runner import Lab, Options
 from miniet.tools.lab.scenarios import case_study
 from miniet.tools.lab.subject import Progress, Subject
 from miniet.tools.lab.target import Setup

@@ -23,13 +23,13 @@ from miniet.errors import MinietError
 from miniet.releases import ARTICLE_RELEASE
 from miniet.report import plot, text
 from miniet.server.settings.flag import RELEASE
-from miniet.tools.lab import LabError, Options, Scenario, run_scenario, target_of
+from miniet.tools.lab.errors import LabError
 from miniet.tools.lab.output import plots
 from miniet.tools.lab.output.page import lab_page, run_page, summary_page
 from miniet.tools.lab.run import FORMAT, Run
-from miniet.tools.lab.runner import check_run
+from miniet.tools.lab.runner import Options, Scenario, check_run, run_scenario
 from miniet.tools.lab.scenarios import SCENARIOS
-from miniet.tools.lab.target import PREFIX, Embedded
+from miniet.tools.lab.target import PREFIX, Embedded, target_of
 
 
 @click.group()

@@ -5,9 +5,10 @@ import re
 import pytest
 
 from miniet.report.text import write
-from miniet.tools.lab import Options, Scenario, run_scenario, target_of
 from miniet.tools.lab.output.page import summary_page
 from miniet.tools.lab.run import FORMAT, Run
+from miniet.tools.lab.runner import Options, Scenario, run_scenario
+from miniet.tools.lab.target import target_of
 from tests.conformance.api.conftest import NEEDS_ETCD
 from tests.conformance.api.targets import etcd_binary
 from tests.support.lab_pages import run_text

@@ -50,17 +50,3 @@ server, it adds a prefix that the lab deletes at the end.
 Memory: the lab keeps a capture for each stage and timeline point, and a prediction and
 an inspection for each stage. Each takes a few KiB.
 """
-
-from miniet.tools.lab.errors import LabError
-from miniet.tools.lab.runner import Lab, Options, Scenario, run_scenario
-from miniet.tools.lab.target import Setup, target_of
-
-__all__ = [
-    "Lab",
-    "LabError",
-    "Options",
-    "Scenario",
-    "Setup",
-    "run_scenario",
-    "target_of",
-]

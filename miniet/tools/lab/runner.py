@@ -8,7 +8,6 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Protocol
 
-from miniet.clock import Clock, SystemClock
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.units import counted
 from miniet.releases import ARTICLE_RELEASE
@@ -20,7 +19,7 @@ from miniet.tools.lab.errors import LabError
 from miniet.tools.lab.figures import etcd_of, leaders
 from miniet.tools.lab.machine import Need
 from miniet.tools.lab.run import Run, Table, Variant
-from miniet.tools.lab.subject import Progress, Subject, SubjectContext
+from miniet.tools.lab.subject import Progress, Subject
 from miniet.tools.lab.target import PREFIX, Embedded, Running, Setup, Target
 
 
@@ -82,7 +81,6 @@ class Options:
     idle_s: float = 0.0
     """Seconds without load at the end, to measure memory returned to the OS."""
     progress: Progress = field(default_factory=Silent)
-    clock: Clock = field(default_factory=SystemClock)
     command: str = ""
     """The command that repeats the experiment."""
 
@@ -126,26 +124,21 @@ class Lab:
                 continue
             yield subject
             self.variants += subject.variants()
-            self.close()
+            self.running.close()
 
     def tell(self, paragraphs: Iterable[str]) -> None:
         """Print early results, before the remaining variants have run."""
         for paragraph in paragraphs:
             self._options.progress.tell(paragraph)
 
-    def close(self) -> None:
-        """Stop the current server, if there is one, and remove its files."""
-        self.running.close()
-
     def _start(self, setup: Setup) -> Subject:
         options = self._options
         options.progress.begin(f"{setup.name}: starting", None)
         prefix = "" if self.is_own_server else f"{PREFIX}{time.time_ns():x}/"
-        context = SubjectContext(options.clock, options.progress, prefix.encode())
         enter = self.running.enter_context
         directory = enter(TemporaryDirectory())
         servers = enter(options.target.start(setup, options.emulate, Path(directory)))
-        return enter(Subject(setup, servers, context))
+        return enter(Subject(setup, servers, options.progress, prefix.encode()))
 
 
 def check_run(scenario: Scenario, options: Options) -> None:
@@ -191,7 +184,7 @@ def run_scenario(scenario: Scenario, options: Options) -> Run:
         question=scenario.QUESTION,
         command=options.command,
         target=_target_text(lab.variants),
-        time_s=options.clock.unix_s(),
+        time_s=time.time(),
         machine=machine.describe(),
         variants=tuple(lab.variants),
         tables=tuple(findings.tables),

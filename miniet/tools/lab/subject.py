@@ -3,13 +3,12 @@
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass
 from itertools import batched
 from types import TracebackType
 from typing import Protocol, Self
 
 from miniet.client import ClientError, EtcdClient
-from miniet.clock import Clock
+from miniet.clock import SystemClock
 from miniet.memory.capture import Capture
 from miniet.memory.timeline import Timeline
 from miniet.tools.lab.labels import stage_label
@@ -48,41 +47,35 @@ class Progress(Protocol):
         """Show a part of the answer that is already known."""
 
 
-@dataclass(frozen=True, slots=True)
-class SubjectContext:
-    """The parts of the lab that a subject uses."""
-
-    clock: Clock
-    progress: Progress
-    prefix: bytes
-    """The prefix of all keys on a shared server; empty on the lab's own servers.
-
-    The subject deletes the keys with this prefix on exit.
-    """
-
-
 class Subject:
     """One cluster under one workload; usually it has a single member.
 
     The load goes to the initial leader. Every stage captures each running member.
 
     members: the initial leader, then the other members. The subject does not stop them.
+
+    Args:
+        prefix: the prefix of all keys on a shared server; empty on the lab's own
+            servers. The subject deletes the keys with this prefix on exit.
     """
 
-    def __init__(self, setup: Setup, servers: Servers, context: SubjectContext) -> None:
+    def __init__(
+        self, setup: Setup, servers: Servers, progress: Progress, prefix: bytes
+    ) -> None:
         self.name = setup.name
         leader: Server = servers.leader
         others = [member for member in servers.members if member is not leader]
         self.members = (leader, *others)
         self._servers = servers
-        self._context = context
-        self._records = [Record(member, context.prefix) for member in self.members]
+        self._progress = progress
+        self._prefix = prefix
+        self._records = [Record(member, prefix) for member in self.members]
         self._connections = ExitStack()
         self._has_timeline = setup.has_timeline
         self._samples: list[Capture] = []
         self._timeline = Timeline(
             self.read,
-            context.clock,
+            SystemClock(),
             period_s=_TRACED_POINT_PERIOD_S if setup.is_traced else _POINT_PERIOD_S,
             points_max=_POINTS_MAX,
         )
@@ -98,7 +91,7 @@ class Subject:
         trace: TracebackType | None,
     ) -> None:
         try:
-            if prefix := self._context.prefix:
+            if prefix := self._prefix:
                 # The range ends at the first key after all keys with the prefix.
                 self.client.delete(prefix, prefix[:-1] + bytes([prefix[-1] + 1]))
         except ClientError:
@@ -114,7 +107,7 @@ class Subject:
 
     def key(self, name: str) -> bytes:
         """Return a key with the subject's prefix and `name`."""
-        return self._context.prefix + name.encode()
+        return self._prefix + name.encode()
 
     def put_all(
         self,
@@ -134,7 +127,7 @@ class Subject:
 
     def begin(self, text: str, total: int | None = None) -> None:
         """Show the progress of a new task with `total` steps, such as puts."""
-        self._context.progress.begin(f"{self.name}: {text}", total)
+        self._progress.begin(f"{self.name}: {text}", total)
 
     def put_more(
         self, pairs: Iterable[tuple[bytes, bytes]], *, in_flight: int = 16
@@ -293,7 +286,7 @@ class Subject:
         ]
 
     def _advance(self, steps: int = 1) -> None:
-        self._context.progress.advance(steps)
+        self._progress.advance(steps)
         if self._has_timeline:
             self._timeline.step()
 

@@ -9,7 +9,7 @@ from click.testing import CliRunner
 from miniet.cli import demo, lab
 from miniet.common.units import parse_size
 from miniet.tools.demo.screens import SCREENS
-from miniet.tools.lab import LabError
+from miniet.tools.lab.errors import LabError
 from tests.repository.docs.examples import ROOT
 from tests.repository.docs.test_examples import DEMO
 

@@ -12,10 +12,10 @@ from miniet.client import EtcdClient
 from miniet.diagnosis.doctor.ledger import ledger_of
 from miniet.diagnosis.evidence import Evidence
 from miniet.memory.parts import Part
-from miniet.tools.lab import Lab, LabError, Options, Setup, run_scenario, target_of
+from miniet.tools.lab.errors import LabError
 from miniet.tools.lab.machine import Need
 from miniet.tools.lab.run import Run
-from miniet.tools.lab.runner import Findings
+from miniet.tools.lab.runner import Findings, Lab, Options, run_scenario
 from miniet.tools.lab.scenarios import (
     SCENARIOS,
     case_study,
@@ -25,6 +25,7 @@ from miniet.tools.lab.scenarios import (
     write_path,
 )
 from miniet.tools.lab.tables import table
+from miniet.tools.lab.target import Setup, target_of
 from tests.conformance.api.conftest import NEEDS_ETCD
 from tests.support.lab_runs import ETCD, MINIET, assert_readable, run
 from tests.support.real_etcd import RealEtcd

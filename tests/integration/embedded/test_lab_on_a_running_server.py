@@ -7,7 +7,7 @@ import pytest
 
 import miniet
 from miniet.client import EtcdClient
-from miniet.tools.lab import Scenario
+from miniet.tools.lab.runner import Scenario
 from miniet.tools.lab.scenarios import backend, leases, tree_index, watchers
 from tests.support.lab_runs import run
 

@@ -3,9 +3,9 @@
 import pytest
 
 from miniet.memory.components import Component
-from miniet.tools.lab import Options, run_scenario
 from miniet.tools.lab.costs import cost_of
 from miniet.tools.lab.figures import counts_of
+from miniet.tools.lab.runner import Options, run_scenario
 from miniet.tools.lab.scenarios import tree_index
 from miniet.tools.lab.scenarios.tree_index import HISTORY, MORE, ONE_MORE
 from tests.support.lab_runs import ETCD, TARGETS, run

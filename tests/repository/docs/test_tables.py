@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from miniet.tools.lab import LabError
+from miniet.tools.lab.errors import LabError
 from miniet.tools.lab.scenarios import case_study
 from tests.repository.docs.examples import ROOT
 from tests.repository.docs.test_examples import run

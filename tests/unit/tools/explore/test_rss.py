@@ -12,8 +12,7 @@ from miniet.memory.predict import predict_capture
 from miniet.memory.predict.calibration import HTTP_STREAM_BYTES
 from miniet.tools.explore.lessons import LESSONS
 from miniet.tools.explore.projection import project
-from miniet.tools.lab import Options
-from miniet.tools.lab.runner import Lab
+from miniet.tools.lab.runner import Lab, Options
 from miniet.tools.lab.scenarios import case_study
 from tests.conformance.lessons.histories import history_of
 from tests.conformance.lessons.replay import BOXES, untraced_explorer
