@@ -36,21 +36,16 @@ class EtcdCalls(SlowClient):
 
     def __init__(self, member: Member) -> None:
         super().__init__(member.endpoint, timeout_s=LONG_TIMEOUT_S)
-        self._member = member
+        self.member = member  # the etcd process
         self._is_closed = False
         self._now_s = 0.0  # the node's clock, which only `advance` moves
         self._expiry_s: dict[int, float] = {}  # by lease ID, on the node's clock
         self._ttl_s: dict[int, int] = {}
 
     @property
-    def member(self) -> Member:
-        """The etcd process."""
-        return self._member
-
-    @property
     def backend_path(self) -> Path:
         """The backend's file."""
-        return self._member.data_dir / "member/snap/db"
+        return self.member.data_dir / "member/snap/db"
 
     def call[Response: Message](
         self,

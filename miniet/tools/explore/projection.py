@@ -134,11 +134,9 @@ class Settings:
 
 
 @lru_cache(maxsize=32)
-def project(
-    settings: Settings, release: str = DEFAULT_RELEASE, *, has_restart: bool = False
-) -> dict[str, Any]:
+def project(settings: Settings, *, has_restart: bool = False) -> dict[str, Any]:
     """Simulate the load, and return its graph and flags as JSON values."""
-    profile, size = profile_of(release), settings.value_bytes
+    profile, size = profile_of(DEFAULT_RELEASE), settings.value_bytes
     flags = settings.raft_flags(profile.release)
     rule = LogLength.of(profile.release, {}).with_flags(flags).truncation
     simulation = Simulation(profile, rule, gogc=settings.gogc)
@@ -171,7 +169,7 @@ def project(
     shares = {f"{puts} in {duration(settings.puts * pace)}": 4}
     shares |= dict.fromkeys(_LATER[: len(rows) - 1], 1)
     return {
-        "title": f"Simulated RSS of etcd {release}, with one key",
+        "title": f"Simulated RSS of etcd {DEFAULT_RELEASE}, with one key",
         "rss": rss_range(end["parts"]),
         "history": [
             {"text": text, "share": share, "points": points}
