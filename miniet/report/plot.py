@@ -34,7 +34,6 @@ _STYLE: Any = {
     "axes.titlelocation": "left",
     "legend.frameon": False,
     "legend.fontsize": 9,
-    "svg.fonttype": "none",
 }
 
 

@@ -18,7 +18,6 @@ from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
 from miniet.memory.files import Files
 from miniet.memory.health import Health
-from miniet.memory.process import ProcessMemory
 from miniet.releases import Release, release_of
 
 
@@ -76,22 +75,6 @@ class Case:
         """Return whether a count is known or estimated."""
         return name not in self.capture.unseen
 
-    def flag(self, name: str) -> int:
-        """Return the number that a flag is set to.
-
-        Raises:
-            NotKnownError: the capture does not have the flag.
-        """
-        text = self.capture.flags.get(name, "")
-        if not text.lstrip("-").isdigit():
-            raise NotKnownError(f"--{name}")
-        return int(text)
-
-    @property
-    def process(self) -> ProcessMemory:
-        """The process's memory. Raises `NotKnownError` if it could not be read."""
-        return _known(self.capture.process, "the process")
-
     @property
     def health(self) -> Health:
         """Alarms and members. Raises `NotKnownError` if they could not be read."""
@@ -126,8 +109,6 @@ class Case:
 
 class _KnownCounts:
     """`Counts` that raise `NotKnownError` when a rule reads an unknown count."""
-
-    __slots__ = ("_asked", "_capture")
 
     def __init__(self, capture: Capture, asked: set[str]) -> None:
         self._capture = capture

@@ -74,18 +74,18 @@ def backup(case: Case, member: Member | None = None) -> list[Step]:
     ]
 
 
-def compact(case: Case, revision: int | None = None) -> list[Step]:
-    """Back up, then discard the history before `revision` (default: the current)."""
-    if revision is None and case.knows("current_revision"):
-        revision = case.counts.current_revision
-    if revision is None:
+def compact(case: Case) -> list[Step]:
+    """Back up, then discard the history before the current revision."""
+    if not case.knows("current_revision"):
         words = case.ctl("compact", "--physical", timeout_flag(case)).stages[0]
         compaction = (
             case.ctl("endpoint", "status", "--write-out=fields")
             | command("sed", "-n", 's/^"Revision" : //p')
             | command("xargs", *words)
         )
-    elif revision > case.capture.counts.compact_revision:
+    elif (
+        revision := case.counts.current_revision
+    ) > case.capture.counts.compact_revision:
         compaction = case.ctl(
             "compact", "--physical", str(revision), timeout_flag(case)
         )

@@ -7,7 +7,7 @@ from functools import cached_property
 
 from miniet.common.units import counted, size
 from miniet.diagnosis.doctor import remedies
-from miniet.diagnosis.doctor.case import Case
+from miniet.diagnosis.doctor.case import Case, NotKnownError
 from miniet.diagnosis.doctor.finding import Step, by_hand, run
 from miniet.diagnosis.doctor.ledger import rough_part
 from miniet.diagnosis.doctor.pending_pages import pending_bytes
@@ -61,7 +61,10 @@ class Space:
         members = case.capture.health.members if case.capture.health else ()
         backends = {each.label: each.backend for each in members if each.backend}
         if len(backends) < 2:
-            quota = case.flag("quota-backend-bytes") or QUOTA_BYTES
+            text = case.capture.flags.get("quota-backend-bytes", "")
+            if not text.lstrip("-").isdigit():
+                raise NotKnownError("--quota-backend-bytes")
+            quota = int(text) or QUOTA_BYTES
             own = cls.at_unknown_quota(case).fullest
             backends = {"": replace(own, quota_bytes=quota)}
         return cls(case, backends)

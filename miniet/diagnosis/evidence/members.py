@@ -44,7 +44,7 @@ PARTS_MAX = 1000
 
 
 def group_by_member(
-    parts: Sequence[Evidence], named: Collection[str] | None = None
+    parts: Sequence[Evidence], named: Collection[str]
 ) -> list[list[Evidence]]:
     """Return the parts of each member.
 
@@ -54,7 +54,7 @@ def group_by_member(
 
     Args:
         named: the sources that the user passed, as opposed to those found in a folder
-            or an archive. None means all sources.
+            or an archive.
     Raises:
         EvidenceError: a named source could belong to several members.
     """
@@ -94,7 +94,7 @@ def describe(evidence: Evidence) -> str:
 class _Members:
     """Assigns groups of partial evidence to members, and notes those that it skips."""
 
-    def __init__(self, named: Collection[str] | None) -> None:
+    def __init__(self, named: Collection[str]) -> None:
         self.groups: list[Group] = []
         self.notes: list[str] = []
         self._named = named
@@ -202,7 +202,7 @@ class _Members:
             )
 
     def _is_named(self, group: Group) -> bool:
-        return self._named is None or source_of(group[0]) in self._named
+        return source_of(group[0]) in self._named
 
 
 def _join(member: Group, group: Group) -> None:

@@ -192,7 +192,7 @@ def _one_restart(findings: Sequence[Finding]) -> str:
 
 
 def finding_blocks(
-    finding: Finding, capture: Capture | None = None, *, is_brief: bool = False
+    finding: Finding, capture: Capture, *, is_brief: bool = False
 ) -> Iterator[Block]:
     """Yield a finding's evidence, fix and side effects."""
     text = list(finding.evidence)
@@ -207,16 +207,15 @@ def finding_blocks(
     yield from step_blocks(finding.steps, finding.price)
 
 
-def _wholes(capture: Capture | None) -> Iterator[int]:
+def _wholes(capture: Capture) -> Iterator[int]:
     """Yield the totals that a saving comes out of: the backend's sizes and RSS.
 
     A saving must not be rounded up beyond the total that it is part of.
     """
-    if capture:
-        yield capture.counts.backend_size_bytes
-        yield capture.counts.backend_in_use_bytes
-        if capture.process:
-            yield capture.process.resident_bytes
+    yield capture.counts.backend_size_bytes
+    yield capture.counts.backend_in_use_bytes
+    if capture.process:
+        yield capture.process.resident_bytes
 
 
 def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:

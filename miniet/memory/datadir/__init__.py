@@ -41,9 +41,7 @@ flags nor its patch release, so `profile` is a minor release. Keys and values ar
 counted as clients sent them, pages by their size in the file.
 """
 
-from miniet.backend import NotADatabaseError
-from miniet.memory.datadir.errors import NoDataError
 from miniet.memory.datadir.progress import OnProgress
 from miniet.memory.datadir.reader import read
 
-__all__ = ["NoDataError", "NotADatabaseError", "OnProgress", "read"]
+__all__ = ["OnProgress", "read"]

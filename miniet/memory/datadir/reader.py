@@ -57,7 +57,6 @@ lower to the upper bound. An array is seldom full, and seldom has just doubled."
 def read(
     path: str | os.PathLike[str],
     *,
-    label: str = "",
     tally: PrefixTally | None = None,
     on_progress: OnProgress | None = None,
     wal_dir: str | os.PathLike[str] | None = None,
@@ -69,7 +68,6 @@ def read(
 
     Args:
         path: a data directory, its backend, or a snapshot file.
-        label: a text to keep with the capture, such as what was done before it.
         tally: receives the keys, grouped by prefix.
         on_progress: called from time to time with the bytes read and the total bytes.
         wal_dir: the member's --wal-dir, if it has this flag.
@@ -100,7 +98,7 @@ def read(
                     page_bytes=file.state.page_size_bytes,
                 )
             return Capture(
-                label=label,
+                label="",
                 time_s=time.time(),
                 product=reading.product,
                 source=Source.SNAPSHOT if place.log is None else Source.DIRECTORY,

@@ -5,7 +5,7 @@ from dataclasses import replace
 from miniet.diagnosis.doctor.case import Case
 from miniet.diagnosis.doctor.finding import Confidence, Finding, Severity, by_hand
 from miniet.diagnosis.doctor.ledger import rough_part
-from miniet.diagnosis.doctor.operations import Operation
+from miniet.diagnosis.doctor.operations.model import Operation
 from miniet.diagnosis.doctor.thresholds import RESIDENT_SHARE_MIN, SPIKE_BYTES_MIN
 from miniet.diagnosis.doctor.usage import (
     Usage,

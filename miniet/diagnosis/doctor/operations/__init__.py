@@ -7,7 +7,6 @@ check `OPERATIONS` before they blame a structure.
 """
 
 from miniet.diagnosis.doctor.operations.maintenance import DEFRAGMENTATION
-from miniet.diagnosis.doctor.operations.model import Operation
 from miniet.diagnosis.doctor.operations.replication import SLOW_PEER, SNAPSHOT_SEND
 from miniet.diagnosis.doctor.operations.responses import (
     DELETES,
@@ -30,5 +29,3 @@ OPERATIONS = {
 }
 """The operations that use Go's heap. If the evidence is equal, an earlier one is the
 likelier cause. A backup is not listed, because it uses only the page cache."""
-
-__all__ = ["OPERATIONS", "Operation"]

@@ -6,8 +6,9 @@ import os
 
 import pytest
 
-from miniet.backend import BackendDamagedError
-from miniet.memory.datadir import NoDataError, NotADatabaseError, log, read
+from miniet.backend import BackendDamagedError, NotADatabaseError
+from miniet.memory.datadir import log, read
+from miniet.memory.datadir.errors import NoDataError
 from miniet.memory.datadir.place import find_place
 from miniet.wal import WalContents, WalMissingError
 from tests.support.samples import SAMPLES, needs_samples

@@ -9,7 +9,8 @@ import pytest
 
 from miniet.backend import Backend, BackendDamagedError, BoltSnapshot
 from miniet.memory.capture import Capture, Source
-from miniet.memory.datadir import NoDataError, read
+from miniet.memory.datadir import read
+from miniet.memory.datadir.errors import NoDataError
 from miniet.memory.prefixes import PrefixCounts, PrefixTally
 from tests.support.fingerprint import fingerprint
 from tests.unit.memory.datadir.conftest import counts_of_start
@@ -56,8 +57,8 @@ def test_counts_read_from_files_match_those_of_a_server_started_on_the_files(
 def test_capture_of_a_data_directory_records_its_origin_and_what_is_unavailable(
     data_dir: Path,
 ) -> None:
-    capture = read(data_dir, label="dead")
-    assert (capture.source, capture.label) == (Source.DIRECTORY, "dead")
+    capture = read(data_dir)
+    assert (capture.source, capture.label) == (Source.DIRECTORY, "")
     assert (capture.product, capture.profile) == ("miniet", "3.6")
     files, health, counts = capture.files, capture.health, capture.counts
     assert files is not None
