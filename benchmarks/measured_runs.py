@@ -181,6 +181,10 @@ class ReplayedMember(PlannedMember):
             self.delete(attached, per_txn=ceil(attached / max(1, count)))
         self._append(count - min(count, attached), 28)
 
+    def watch_one_key(self) -> None:
+        """Let all single-key watchers watch the same key."""
+        self._watched_keys = 1
+
     def hold_responses(self, response_bytes: int) -> None:
         """Hold `response_bytes` of range responses that clients do not read."""
         self._held_response = response_bytes
@@ -340,8 +344,9 @@ class _Player:
             streams=streams,
             watchers=0 if is_range else watchers,
             range_watchers=watchers if is_range else 0,
-            watched_keys=1 if p["kind"] == "same" else None,
         )
+        if p["kind"] == "same":
+            self._member.watch_one_key()
 
     def close(self) -> None:
         self._member.connect(connections=0)
@@ -384,7 +389,9 @@ class _Player:
         if p["mode"] == "keys_only":
             size = 1700
             read *= self._run.profile.release.reads_values_for_keys
-        self._member.range_at_once(p["concurrent"], size, read_bytes=read)
+        self._member.range_at_once(p["concurrent"], size)
+        # Add the values that the requests read but did not return.
+        self._member.read(p["concurrent"] * max(0, read - size))
 
     def more_ranges(self) -> None:
         for _ in range(3):

@@ -235,17 +235,11 @@ class PlannedMember:
         self._snapshot_range = (self._snapshot_index, self._snapshot_index)
         self._start(2)
 
-    def range_at_once(
-        self, count: int, response_bytes: int, *, read_bytes: int | None = None
-    ) -> None:
-        """Model `count` concurrent range requests whose responses the clients read.
-
-        Args:
-            read_bytes: bytes of values read for one request; None for `response_bytes`.
-        """
+    def range_at_once(self, count: int, response_bytes: int) -> None:
+        """Model `count` concurrent range requests whose responses the clients read."""
         self._response_max = max(self._response_max, count * response_bytes)
         self._range_max = max(self._range_max, response_bytes)
-        self._read_bytes += count * (read_bytes or response_bytes)
+        self._read_bytes += count * response_bytes
 
     def grant(self, count: int, *, in_flight: int = 1) -> None:
         """Grant `count` leases."""
@@ -262,20 +256,17 @@ class PlannedMember:
         streams: int = 0,
         watchers: int = 0,
         range_watchers: int = 0,
-        watched_keys: int | None = None,
         key_bytes: int = 16,
     ) -> None:
         """Set the numbers of connections, watch streams and watchers.
 
         Args:
-            watchers: number of single-key watchers.
-            watched_keys: number of distinct keys that they watch; None if each watches
-                a different key.
+            watchers: number of single-key watchers; each watches a different key.
         """
         self._connections, self._streams = connections, streams
         self._watchers = watchers + range_watchers
         self._range_watchers = range_watchers
-        self._watched_keys = watchers if watched_keys is None else watched_keys
+        self._watched_keys = watchers
         self._watcher_key_bytes = (watchers + 2 * range_watchers) * key_bytes
 
     def counts(self) -> Counts:
