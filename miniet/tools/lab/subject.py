@@ -92,8 +92,7 @@ class Subject:
     ) -> None:
         try:
             if prefix := self._prefix:
-                # The range ends at the first key after all keys with the prefix.
-                self.client.delete(prefix, prefix[:-1] + bytes([prefix[-1] + 1]))
+                self.client.delete(prefix, prefix=True)
         except ClientError:
             # Do not mask an earlier error, which is more informative.
             if error is None:

@@ -133,7 +133,8 @@ class Binary:
 
     def own_flags(self, setup: Setup) -> Sequence[str]:
         """Return a setup's flags, renamed as this etcd release requires."""
-        return [self._own(flag) for flag in setup.flags]
+        own = f"--{self._release.catch_up_flag}" if self._release else CATCH_UP_FLAG
+        return [flag.replace(CATCH_UP_FLAG, own) for flag in setup.flags]
 
     @cached_property
     def _optional_flags(self) -> list[str]:
@@ -150,12 +151,6 @@ class Binary:
         with suppress(StartError):
             return release_of_binary(self._path)
         return None
-
-    def _own(self, flag: str) -> str:
-        name, equals, value = flag.partition("=")
-        if name != CATCH_UP_FLAG or self._release is None:
-            return flag
-        return f"--{self._release.catch_up_flag}{equals}{value}"
 
 
 class Running:
