@@ -162,7 +162,7 @@ def test_quota_bounds_the_number_of_leases(release):
 
 def sent_bytes(etcd):
     """Return the bytes that the etcd whose heap is measured has encoded for clients."""
-    metrics = Metrics(second_of(etcd).read_page("/metrics"))
+    metrics = MetricSample.parse(second_of(etcd).read_page("/metrics"))
     return metrics.get("etcd_network_client_grpc_sent_bytes_total")
 
 
