@@ -154,3 +154,12 @@ def test_error_for_several_endpoints_suggests_running_one_recorder_per_member(pa
     endpoints = ",".join(f"127.0.0.1:{port}" for port in free_ports(2))
     result = CliRunner().invoke(main, ["record", endpoints, "-o", str(path)])
     assert "once for each member" in result.stderr
+
+
+def test_wrong_password_is_refused_instead_of_recording_without_alarms(path):
+    with miniet.Server(users={"root": "secret"}) as etcd:
+        words = ["record", etcd.endpoint, "-o", str(path), "--for=0"]
+        refused = CliRunner().invoke(main, [*words, "--user=root:wrong"])
+        assert (refused.exit_code, path.exists()) == (2, False)
+        assert "authentication failed" in refused.output
+        assert CliRunner().invoke(main, [*words, "--user=root:secret"]).exit_code == 0

@@ -67,7 +67,7 @@ class MemberProbe:
         """Find the member's settings and process. Call again after it restarts.
 
         Raises:
-            ClientError: neither the etcd API nor /metrics responds.
+            ClientError: the login fails, or neither the API nor /metrics responds.
         """
         self.close()
         client = EtcdClient(
@@ -76,9 +76,10 @@ class MemberProbe:
         try:
             self._server = EtcdServer.open(client, None)
             self._pages, process = self._server.pages, self._server.process
-        except ClientError:
+        except ClientError as error:
             client.close()
-            if (sample := self.scrape()) is None:
+            is_bad_login = self._credentials.user and error.code == "INVALID_ARGUMENT"
+            if is_bad_login or (sample := self.scrape()) is None:
                 raise
             process = find_process(self.endpoint, sample.get(STARTED), None)
         self._pid = process.pid if process else None
