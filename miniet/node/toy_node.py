@@ -94,6 +94,7 @@ class ToyNode(Calls, limits.PointsToServer):
     """
 
     _has_frozen_clock = True
+    _missing_entry_count = 3  # a new etcd also logs its member, name and version
 
     def __init__(
         self,
@@ -132,7 +133,7 @@ class ToyNode(Calls, limits.PointsToServer):
             self.store, self.raft_log, self._truncation, messages.ENTRY_HEADER_BYTES
         )
         self._start()
-        self._books.log.add_missing(3)  # etcd also logs its member, name and version
+        self._books.log.add_missing(self._missing_entry_count)
 
     def _start(self) -> None:
         """Build the leases and the keyIndex from the backend, and become the leader."""

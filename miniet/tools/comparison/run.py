@@ -256,11 +256,17 @@ def _start_etcds(binary: str, flags: list[str], stack: ExitStack) -> MirroredCal
     return calls
 
 
+class _PaddedNode(ToyNode):
+    """A node whose raft log gets real entries in place of etcd's startup entries."""
+
+    _missing_entry_count = 0
+
+
 def _run_on_node(
     experiment: Experiment, settings: Mapping[str, Any], run: _Run[NodeReading]
 ) -> None:
     """Run the experiment on a new node, whose raft log starts at etcd's index."""
-    with ToyNode(**settings) as node, limits.suggesting(_SUGGESTION):
+    with _PaddedNode(**settings) as node, limits.suggesting(_SUGGESTION):
         while node.raft_log.last_index() < _START_INDEX:
             node.delete("absent")  # adds an entry, but no revision
         # Keep one entry, so that `len(node.raft_log)` is that of a plain node.

@@ -13,7 +13,7 @@ import pytest
 
 import miniet
 from miniet.client import ClientError, CompactedError
-from miniet.common.units import MIB
+from miniet.common.units import KIB, MIB
 from tests.support.binaries import find_binary
 
 pytestmark = pytest.mark.traced
@@ -134,6 +134,17 @@ def test_estimate_and_length_of_the_raft_log_are_those_of_a_plain_node(count, si
         finally:
             tracemalloc.stop()
     assert found[0] == pytest.approx(found[1], rel=0.002)
+
+
+@pytest.mark.parametrize(("count", "kept_count"), [(95, 95), (97, 10)])
+def test_estimate_truncates_the_raft_log_at_the_same_put_as_etcd(count, kept_count):
+    def experiment(etcd):
+        for _ in range(count):
+            etcd.put("key", bytes(200_000))
+
+    [stage] = miniet.compare_memory(experiment, snapshot_catchup_entries=10).stages
+    expected_bytes = kept_count * 200 * KIB  # rounded up to Go's pages
+    assert stage.node.sizes.etcd["raft log"] == pytest.approx(expected_bytes, rel=0.01)
 
 
 def test_experiment_that_does_not_yield_is_measured_once():
