@@ -47,8 +47,10 @@ def go_memory(
     components = None
     if profile is not None and profile.shows_live_heap:
         components = bytes_by_component(profile)
+    # In Prometheus, a target's own label `version` replaces Go's.
+    version = metrics.label("go_info", "version")
     return GoMemory(
-        version=metrics.label("go_info", "version").removeprefix("go"),
+        version=version.removeprefix("go") if version.startswith("go1.") else "",
         heap_alloc_bytes=size("HeapAlloc", "heap_alloc"),
         heap_in_use_bytes=size("HeapInuse", "heap_inuse"),
         heap_idle_bytes=size("HeapIdle", "heap_idle"),

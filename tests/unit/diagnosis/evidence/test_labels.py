@@ -140,3 +140,14 @@ def test_label_on_only_some_metrics_does_not_split_a_federated_scrape(read):
     (member,) = read(federation(relabeled))
     assert member.metric(RESIDENT) == SAMPLES[-1].get(RESIDENT)
     assert member.metric("etcd_server_has_leader") == 1
+
+
+@every_form
+def test_target_label_named_version_is_not_taken_for_the_go_version(read, form):
+    values = [[sample.time_s, "1"] for sample in SAMPLES]
+    labels = {"__name__": "go_info", "exported_version": "go1.24.1", **TARGET}
+    info = {"metric": labels | {"version": "v2"}, "values": values}
+    others = [row for row in rows(SAMPLES) if row["metric"]["__name__"] != "go_info"]
+    (expected,) = read(form(others))
+    (found,) = read(form([*others, info]))
+    assert miniet.diagnose(found).ledger == miniet.diagnose(expected).ledger
