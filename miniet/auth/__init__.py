@@ -27,7 +27,7 @@ Source: etcd v3.6.14 server/auth/store.go, range_perm_cache.go, simple_token.go.
 """
 
 from miniet.auth.access import Access
-from miniet.auth.permissions import KeyRanges, Permission, PermissionType
+from miniet.auth.permissions import Permission
 from miniet.auth.store import AuthStore
 from miniet.auth.tokens import Identity, NoTokens, SimpleTokens, Tokens
 
@@ -35,10 +35,8 @@ __all__ = [
     "Access",
     "AuthStore",
     "Identity",
-    "KeyRanges",
     "NoTokens",
     "Permission",
-    "PermissionType",
     "SimpleTokens",
     "Tokens",
 ]

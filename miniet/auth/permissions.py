@@ -4,9 +4,6 @@ from bisect import bisect_right
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import IntEnum
-from itertools import pairwise
-
-from miniet.errors import InvariantError
 
 FROM_KEY = b"\x00"
 """The `range_end` value that means the range has no upper bound."""
@@ -85,21 +82,6 @@ class KeyRanges:
             return False
         last, end = self._ends[place], end_of(key, range_end)
         return last is None or (end is not None and key < last and end <= last)
-
-    def _check(self) -> None:
-        """Verify that the ranges are sorted and neither overlap nor touch."""
-        for end, begin in zip(self._ends, self._begins[1:], strict=False):
-            if end is None or end >= begin:
-                raise InvariantError(
-                    f"{self!r}: the key ranges overlap: end {end!r} is not before "
-                    f"start {begin!r}"
-                )
-        for before, after in pairwise(self._begins):
-            if before >= after:
-                raise InvariantError(
-                    f"{self!r}: the key ranges are unsorted: {before!r} is not before "
-                    f"{after!r}"
-                )
 
 
 def end_of(key: bytes, range_end: bytes) -> bytes | None:

@@ -57,18 +57,11 @@ Source: etcd v3.4.9 mvcc/backend/backend.go, batch_tx.go, read_tx.go.
 """
 
 from miniet.backend.backend import Backend
-from miniet.backend.batch_tx import BatchTx
 from miniet.backend.bolt import BoltSnapshot
 from miniet.backend.bolt_import import import_bolt_file, is_bolt_file
 from miniet.backend.errors import (
     BackendBusyError,
-    BackendClosedError,
     BackendDamagedError,
-    BackendFailedError,
-    BackendFullError,
-    BackendLockedError,
-    DefragmentError,
-    KeySizeError,
     NotADatabaseError,
 )
 from miniet.backend.read_tx import ReadTx
@@ -78,16 +71,9 @@ from miniet.backend.tree_file import TreeFile, is_database, is_lmdb_file, open_t
 __all__ = [
     "Backend",
     "BackendBusyError",
-    "BackendClosedError",
     "BackendDamagedError",
-    "BackendFailedError",
-    "BackendFullError",
-    "BackendLockedError",
     "BackendStatistics",
-    "BatchTx",
     "BoltSnapshot",
-    "DefragmentError",
-    "KeySizeError",
     "NotADatabaseError",
     "ReadTx",
     "TreeFile",

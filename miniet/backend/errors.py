@@ -25,9 +25,7 @@ class KeySizeError(RequestError):
             f"a key in bucket {bucket.decode()} has {key_bytes} bytes; the length "
             f"must be 1 to {key_bytes_max}"
         )
-        self.bucket = bucket
         self.key_bytes = key_bytes
-        self.key_bytes_max = key_bytes_max
 
 
 class BackendBusyError(RequestError):

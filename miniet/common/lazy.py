@@ -1,10 +1,11 @@
 """Support for packages that import their public names on first use."""
 
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from types import LazyImportType
 
 
-def listed_names(loaded: Iterable[str], lazy: Iterable[str]) -> list[str]:
+def listed_names(namespace: Mapping[str, object], lazy: Iterable[str]) -> list[str]:
     """Return the result of the package's `__dir__`.
 
     freezegun reads every listed name of every module, which would trigger the imports.
@@ -12,5 +13,9 @@ def listed_names(loaded: Iterable[str], lazy: Iterable[str]) -> list[str]:
     """
     caller = sys._getframe(1).f_back
     if caller and caller.f_globals.get("__name__") == "freezegun.api":
-        return sorted(loaded)
-    return sorted({*loaded, *lazy})
+        return sorted(
+            name
+            for name, value in namespace.items()
+            if not isinstance(value, LazyImportType)
+        )
+    return sorted({*namespace, *lazy})

@@ -109,14 +109,9 @@ class ConsistentIndex:
 
     def _save_raft_state(self) -> None:
         put, state = self._backend.batch_tx.put, self.conf_state
-        members = {
-            "voters": state.voters,
-            "learners": state.learners,
-            "voters_outgoing": state.voters_outgoing,
-            "learners_next": state.learners_next,
-        }
+        members = {"voters": state.voters, "learners": state.learners}
         document = {name: ids for name, ids in members.items() if ids}
-        encoded = _to_json({**document, "auto_leave": state.auto_leave})
+        encoded = _to_json({**document, "auto_leave": False})
         put(META_BUCKET, TERM_KEY, self.term.to_bytes(8, "big"))
         put(META_BUCKET, CONF_STATE_KEY, encoded.encode())
 

@@ -11,9 +11,9 @@ The driver repeats this loop, in which one iteration is called a turn:
 
 Requests that arrive in the meantime share the next write.
 
-`apply` and `install` run to completion. A server calls `begin_apply` and
-`begin_install` instead, which run a single step (see `miniet.common.steps`). While the
-engine `is_applying`, the loop continues for heartbeats and replication, and calls
+`apply` runs to completion. A server calls `begin_apply` instead, which like
+`begin_install` runs a single step (see `miniet.common.steps`). While the engine
+`is_applying`, the loop continues for heartbeats and replication, and calls
 `step_apply` between turns. Reads and lease renewals are possible meanwhile. Anything
 that commits the backend is not: compaction, snapshots, defragmentation and `reset`.
 """
@@ -379,7 +379,7 @@ class Engine:
         """
         if not self.serves_leases:
             answer(NotPrimaryError())
-        elif self._conf_state.all_voters == (self.config.member.member_id,):
+        elif self._conf_state.voters == (self.config.member.member_id,):
             answer(None)
         else:
             self._leader_checks.add(answer)
@@ -428,20 +428,15 @@ class Engine:
             ready.messages = self.peers.sort_out(ready.messages)
         return ready
 
-    def install(self, snapshot: Snapshot) -> None:
-        """Load a leader's snapshot, whose database has replaced the backend's file.
+    def begin_install(self, snapshot: Snapshot) -> None:
+        """Start to load a snapshot, whose database has replaced the backend's file.
 
-        Call this before `apply` if a Ready has a snapshot. Requests whose entries the
-        snapshot replaces time out.
+        Call this before `begin_apply` if a Ready has a snapshot. The store `is_loading`
+        until the last step. Requests whose entries the snapshot replaces time out.
 
         Raises:
             DataError: the database cannot be read.
         """
-        self.begin_install(snapshot)
-        self.finish_apply()
-
-    def begin_install(self, snapshot: Snapshot) -> None:
-        """Run the first step of `install`; the store `is_loading` until the last."""
         self._raft_storage.apply_snapshot(snapshot)
         loading = self._state.replaced()
         self._lease_expiry.reset()
@@ -804,7 +799,6 @@ class Engine:
             store=self.store.statistics(),
             lease=self.lessor.statistics(),
             watch=self.watch.statistics(),
-            applied_index=self._applied_index,
             snapshot_index=self._snapshots.disk_index,
             proposals_pending=self._proposals.pending_count,
             proposals_failed_total=self._proposals.failed_total,

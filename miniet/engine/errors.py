@@ -22,7 +22,6 @@ class KeyNotFoundError(RequestError):
 
     def __init__(self, key: bytes) -> None:
         super().__init__(f"key {key!r} does not exist")
-        self.key = key
 
 
 class ValueProvidedError(RequestError):
@@ -69,8 +68,6 @@ class RequestTooLargeError(RequestError):
         super().__init__(
             f"the request has {request_bytes} bytes; the limit is {request_bytes_max}"
         )
-        self.request_bytes = request_bytes
-        self.request_bytes_max = request_bytes_max
 
 
 # Temporary failures. The request may succeed later, or on another member.
@@ -95,8 +92,6 @@ class TooManyRequestsError(RequestError):
             f"{backlog_count} entries are waiting to be applied; "
             f"the limit is {backlog_count_max}"
         )
-        self.backlog_count = backlog_count
-        self.backlog_count_max = backlog_count_max
 
 
 class RequestTimeoutError(RequestError):
@@ -130,10 +125,6 @@ class StoppedError(RequestError):
     """The member is shutting down. Retry at another member, or when it is back."""
 
 
-class NotCapableError(RequestError):
-    """The cluster's version is too old for this call. Upgrade all members first."""
-
-
 class NotSupportedForLearnerError(RequestError):
     """A learner does not serve this call. Send it to a voting member."""
 
@@ -143,7 +134,6 @@ class VersionFormatError(RequestError):
 
     def __init__(self, version: str) -> None:
         super().__init__(f"{version!r} is not a valid version")
-        self.version = version
 
 
 class InvalidDowngradeTargetError(RequestError):
@@ -151,7 +141,6 @@ class InvalidDowngradeTargetError(RequestError):
 
     def __init__(self, version: str) -> None:
         super().__init__(f"cannot downgrade to {version}")
-        self.version = version
 
 
 class DowngradeInProgressError(RequestError):
@@ -170,7 +159,6 @@ class MemberNotFoundError(RequestError):
 
     def __init__(self, member_id: int) -> None:
         super().__init__(f"member {member_id:x} not found")
-        self.member_id = member_id
 
 
 class MemberExistsError(RequestError):
@@ -181,7 +169,6 @@ class MemberExistsError(RequestError):
 
     def __init__(self, member_id: int) -> None:
         super().__init__(f"member {member_id:x} already exists")
-        self.member_id = member_id
 
 
 class PeerUrlExistsError(RequestError):
@@ -189,7 +176,6 @@ class PeerUrlExistsError(RequestError):
 
     def __init__(self, peer_url: str) -> None:
         super().__init__(f"peer URL {peer_url} is in use")
-        self.peer_url = peer_url
 
 
 class BadMemberUrlsError(RequestError):
@@ -205,7 +191,6 @@ class MemberNotLearnerError(RequestError):
 
     def __init__(self, member_id: int) -> None:
         super().__init__(f"member {member_id:x} is not a learner")
-        self.member_id = member_id
 
 
 class LearnerNotReadyError(RequestError):
@@ -213,7 +198,6 @@ class LearnerNotReadyError(RequestError):
 
     def __init__(self, member_id: int) -> None:
         super().__init__(f"learner {member_id:x} is behind its leader")
-        self.member_id = member_id
 
 
 class TooManyLearnersError(RequestError):
@@ -229,4 +213,3 @@ class BadLeaderTransfereeError(RequestError):
 
     def __init__(self, member_id: int) -> None:
         super().__init__(f"member {member_id:x} cannot become leader")
-        self.member_id = member_id

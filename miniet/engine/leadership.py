@@ -26,7 +26,6 @@ class Leadership:
         self.leader_id = NO_NODE
         self.is_leader = False
         self.changes_total = 0
-        self._own_id = config.member.member_id
         self._election_timeout_s = config.election_timeout_s
         self._clock = clock
         self._checks = checks

@@ -45,8 +45,6 @@ class ReadPoints:
         self._unanswered: list[bytes] = []
         self._confirmed: list[tuple[int, list[ReadAnswer]]] = []
         self._stopped = False
-        self.failed_total = 0
-        """The number of read index requests that timed out or lost their leader."""
 
     @property
     def is_asking_due(self) -> bool:
@@ -133,7 +131,6 @@ class ReadPoints:
         self, questions: Iterable[_Question], error: Callable[[], RequestError]
     ) -> None:
         for question in questions:
-            self.failed_total += 1
             for answer in question.readers:
                 answer(error())
 

@@ -16,8 +16,6 @@ class EngineStatistics:
     store: StoreStatistics
     lease: LeaseStatistics
     watch: WatchStatistics
-    applied_index: int
-    """Index of the last applied entry."""
     snapshot_index: int
     """Index of the last raft snapshot that was taken for the disk, 0 for none."""
     proposals_pending: int

@@ -200,7 +200,7 @@ def _holds_for_key(view: ReadTxn, compare: Compare) -> bool:
         pairs = view.range(RangeQuery(compare.key)).kvs
         return _holds(compare, _fields_of(pairs, compare))
     found = view.find(compare.key)
-    return _holds(compare, [found[0][place] if found else 0])
+    return _holds(compare, [found[place] if found else 0])
 
 
 def _fields_of(kvs: Sequence[bytes | memoryview], compare: Compare) -> list[Any]:

@@ -53,26 +53,14 @@ checkpoint per lease; etcd may schedule two if it postponed the lease's expiry. 
 package uses only the monotonic clock; etcd 3.4 orders its heap by the wall clock.
 """
 
-from miniet.lease.errors import (
-    LeaseExistsError,
-    LeaseExpiredError,
-    LeaseNotFoundError,
-    LeaseTtlTooLargeError,
-    NotPrimaryError,
-)
-from miniet.lease.lease import FOREVER_REMAINING_S, LEASE_TTL_S_MAX, Lease
+from miniet.lease.errors import LeaseExpiredError, LeaseNotFoundError, NotPrimaryError
 from miniet.lease.lessor import Lessor
 from miniet.lease.statistics import LeaseStatistics
 
 __all__ = [
-    "FOREVER_REMAINING_S",
-    "LEASE_TTL_S_MAX",
-    "Lease",
-    "LeaseExistsError",
     "LeaseExpiredError",
     "LeaseNotFoundError",
     "LeaseStatistics",
-    "LeaseTtlTooLargeError",
     "Lessor",
     "NotPrimaryError",
 ]

@@ -25,7 +25,6 @@ class LeaseExistsError(RequestError):
 
     def __init__(self, lease_id: int) -> None:
         super().__init__(f"lease {lease_id:#x} already exists")
-        self.lease_id = lease_id
 
 
 class LeaseTtlTooLargeError(RequestError):
@@ -33,7 +32,6 @@ class LeaseTtlTooLargeError(RequestError):
 
     def __init__(self, ttl_s: int) -> None:
         super().__init__(f"lease TTL of {ttl_s} s is too large")
-        self.ttl_s = ttl_s
 
 
 class NotPrimaryError(RequestError):

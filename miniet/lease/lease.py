@@ -75,9 +75,9 @@ class Lease:
         if not self._keys:
             self._keys = None
 
-    def refresh(self, now_s: float, extend_s: float = 0.0) -> None:
-        """Set the expiry to `now_s` plus the full TTL plus `extend_s`."""
-        self.expiry_s = now_s + extend_s + self.full_ttl_s
+    def refresh(self, now_s: float) -> None:
+        """Set the expiry to `now_s` plus the full TTL."""
+        self.expiry_s = now_s + self.full_ttl_s
 
     def stop(self) -> None:
         """Remove the expiry time, so that the lease cannot expire."""

@@ -47,12 +47,7 @@ Differences from etcd
     frees memory immediately, whereas Go slices keep their capacity.
 """
 
-from miniet.mvcc.errors import (
-    CompactedError,
-    FutureRevisionError,
-    StoreDamagedError,
-    StorePoisonedError,
-)
+from miniet.mvcc.errors import CompactedError, FutureRevisionError
 from miniet.mvcc.hash import KvHash
 from miniet.mvcc.key_index import KeyIndex
 from miniet.mvcc.kv import Event, EventType, KeyValue
@@ -75,8 +70,6 @@ __all__ = [
     "SortOrder",
     "SortTarget",
     "Store",
-    "StoreDamagedError",
-    "StorePoisonedError",
     "StoreStatistics",
     "TreeIndex",
     "WriteTxn",

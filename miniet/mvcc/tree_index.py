@@ -13,7 +13,7 @@ from sortedcontainers import SortedList
 
 from miniet.common.dict_like import DictLike
 from miniet.common.keys import key_text, to_bytes
-from miniet.common.steps import Steps, finish, step_items
+from miniet.common.steps import Steps, step_items
 from miniet.common.units import listed
 from miniet.errors import InvariantError
 from miniet.mvcc.bulk import Columns
@@ -293,15 +293,11 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
             self.generation_count -= 1
             self.key_bytes -= len(entry.key)
 
-    def keep(self, at: int) -> set[bytes]:
+    def keep_steps(self, at: int) -> Steps[set[bytes]]:
         """Return the backend keys of all puts that a read at `at` sees.
 
         Memory: about 100 bytes per key, while the caller holds the set. Cost: O(keys).
         """
-        return finish(self.keep_steps(at))
-
-    def keep_steps(self, at: int) -> Steps[set[bytes]]:
-        """Compute the result of `keep` in interruptible steps."""
         keep: set[bytes] = set()
         for entries in self.scan(b"", b"\x00"):
             keep.update(map(bytes, self.backend_keys(entries, at)))

@@ -17,7 +17,6 @@ from miniet.mvcc.key_space import KeySpace
 from miniet.mvcc.kv import (
     Event,
     EventType,
-    KeyValue,
     encode_deleted,
     encode_key_value,
     encode_tombstone,
@@ -99,35 +98,14 @@ class ReadTxn:
             raise CompactedError(at, self._oldest_revision())
         return at
 
-    def page(
-        self, query: RangeQuery, count_max: int
-    ) -> tuple[list[bytes | memoryview], bytes | None]:
-        """Read a range's first key-value pairs, in key order, without limit or filters.
+    def find(self, key: bytes) -> Found | None:
+        """Find a key's present revisions and version; None if it does not exist.
 
-        Returns:
-            (at most `count_max` pairs as in `range`, the next page's first key or None)
-        """
-        plain = RangeQuery(query.key, query.range_end, count_max + 1, query.revision)
-        plain.keys_only = query.keys_only
-        kvs = list(finish(self.range_steps(plain, False)).kvs)
-        return kvs, KeyValue.decode(kvs.pop()).key if len(kvs) > count_max else None
-
-    def find(self, key: bytes, range_end: bytes = b"", at: int = 0) -> list[Found]:
-        """Find the existing keys in a range, in key order, without their values.
-
-        Args:
-            key, range_end: as in `RangeQuery`.
-            at: main revision, which must not be compacted; 0: the present one.
         Cost: that of `range`, but without reading the backend.
         """
-        store = self._store
         self._count_operation()
-        store.range_total += 1
-        at = at or self._seen_revision()
-        if range_end:
-            return list(store.index.alive(key, range_end, at))
-        found = store.index.get(key, at)
-        return [] if found is None else [found]
+        self._store.range_total += 1
+        return self._store.index.get(key, self._seen_revision())
 
     def find_steps(self, key: bytes, range_end: bytes, place: int) -> Steps[list[int]]:
         """Return one number, such as the version, for each key in a range.

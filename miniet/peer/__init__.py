@@ -34,7 +34,7 @@ Source: etcd v3.5.33 server/etcdserver/api/rafthttp, and recorded traffic of etc
 
 from miniet.peer.append_stream import AppendReader, AppendWriter
 from miniet.peer.message_stream import MessageReader, MessageWriter
-from miniet.peer.messages import decode_message, encode_message
+from miniet.peer.messages import decode_message, encode_framed, encode_message
 from miniet.peer.requests import (
     Identity,
     PeerRules,
@@ -47,7 +47,7 @@ from miniet.peer.requests import (
     rules_in,
     stream_path,
 )
-from miniet.peer.snapshot_body import SnapshotHead, encode_snapshot_head
+from miniet.peer.snapshot_body import SnapshotHead
 
 __all__ = [
     "AppendReader",
@@ -63,8 +63,8 @@ __all__ = [
     "check_request",
     "check_stream_request",
     "decode_message",
+    "encode_framed",
     "encode_message",
-    "encode_snapshot_head",
     "parse_id",
     "rules_in",
     "stream_path",

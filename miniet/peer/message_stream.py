@@ -7,25 +7,20 @@ A heartbeat from node 0 to node 0 is the link heartbeat.
 
 from typing import Final
 
-from miniet.peer.messages import MESSAGE_BYTES_MAX, decode_message, encode_message
+from miniet.peer.messages import MESSAGE_BYTES_MAX, decode_message, encode_framed
 from miniet.peer.parts import Parts
 from miniet.raft.messages import NO_NODE, Message, MessageType
-
-
-def _frame(message: Message) -> bytes:
-    encoded = encode_message(message)
-    return len(encoded).to_bytes(8, "big") + encoded
 
 
 class MessageWriter:
     """Encodes the messages of one connection."""
 
-    link_heartbeat: Final = _frame(Message(MessageType.HEARTBEAT))
+    link_heartbeat: Final = encode_framed(Message(MessageType.HEARTBEAT))
     """The keepalive frame, which shows the peer that this end is alive."""
 
     def encode(self, message: Message) -> bytes:
         """Return the frame of a message."""
-        return _frame(message)
+        return encode_framed(message)
 
 
 class MessageReader:

@@ -72,6 +72,12 @@ def encode_message(message: Message) -> bytes:
     return b"".join(parts)
 
 
+def encode_framed(message: Message) -> bytes:
+    """Encode a message after its length, as in a stream or before a snapshot."""
+    encoded = encode_message(message)
+    return len(encoded).to_bytes(8, "big") + encoded
+
+
 def decode_message(buffer: bytes | memoryview) -> Message:
     """Decode a message from a member of any release, copying all bytes it keeps.
 

@@ -5,19 +5,13 @@ length, 8 bytes, big-endian    `raftpb.Message`    database, to the end of the b
 
 from typing import Final
 
-from miniet.peer.messages import decode_message, encode_message
+from miniet.peer.messages import decode_message
 from miniet.peer.parts import Parts
 from miniet.raft.messages import Message
 
 SNAPSHOT_MESSAGE_BYTES_MAX: Final = 64 * 1024 * 1024
 """Maximum size of a SNAP message, which contains the member list. etcd has the same
 limit from 3.6.14 on."""
-
-
-def encode_snapshot_head(message: Message) -> bytes:
-    """Return the part of the body before the database: the length and the message."""
-    encoded = encode_message(message)
-    return len(encoded).to_bytes(8, "big") + encoded
 
 
 class SnapshotHead:

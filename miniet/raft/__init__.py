@@ -18,15 +18,14 @@ Modules
     `steps`: which function handles a message. `elections`: voting. `proposals`: what
     enters the log. `replication` and `responses`: what a leader sends, and learns from
     the responses. `following`: what a follower does. `reads`: read indexes.
-    `storage_messages`: what is durable and applied. `raft`: the state of a node, which
-    all of these modules change. `progress`, `quorum`, `configuration` and `read_only`
-    do not depend on `raft`.
+    `raft`: the state of a node, which all of these modules change. `progress`,
+    `quorum`, `configuration` and `read_only` do not depend on `raft`.
 
 Terms
     *stable*: durable in the files, and in the storage. *committed*: will be in the
     log of every future leader. *applied*: `advance` has confirmed that the entry is
     applied. *compacted*: dropped from the storage because a snapshot replaces it.
-    *quorum*: a majority of the voters; in a joint change, of each voter set.
+    *quorum*: a majority of the voters.
     *learner*: gets the log, but does not vote. *promise*: a response that others rely
     on: a vote, or the acknowledgement of entries.
     *encoded size* of an entry: `len(encode_entry(entry))`; *payload*: its data alone.
@@ -72,6 +71,9 @@ Memory
     Only compaction frees entries, and only the application starts a compaction.
 
 Differences from etcd's library (v3.7.0)
+    There are no log lines, no limits on uncommitted or in-flight bytes, and none of the
+    modes that etcd's server never uses: joint consensus, asynchronous storage writes,
+    lease-based reads, `ForgetLeader` and stepping down on removal.
     A single voter serves a read only after the first commit of its term. etcd's
     library does not wait, although after a restart its commit index may be lower
     than the last write it acknowledged.
@@ -84,36 +86,22 @@ Differences from etcd's library (v3.7.0)
 
 from miniet.raft.codec import decode_conf_change, encode_conf_change
 from miniet.raft.config import RaftConfig
-from miniet.raft.errors import (
-    CompactedError,
-    ProposalDroppedError,
-    RaftInvariantError,
-    SnapshotOutOfDateError,
-    StepLocalMessageError,
-    StepPeerNotFoundError,
-    UnavailableError,
-)
+from miniet.raft.errors import RaftInvariantError
 from miniet.raft.memory_storage import MemoryStorage
 from miniet.raft.messages import (
     NO_NODE,
     ConfChange,
-    ConfChangeTransition,
     ConfChangeType,
-    ConfChangeV2,
     ConfState,
     Entry,
     EntryType,
     HardState,
     Message,
     MessageType,
-    NodeChange,
-    ReadState,
     Snapshot,
     SoftState,
     StateType,
 )
-from miniet.raft.ports import LogLevel, StorageStatistics
-from miniet.raft.progress import Progress, ProgressState
 from miniet.raft.raw_node import RawNode
 from miniet.raft.ready import RaftStatistics, Ready, Status
 from miniet.raft.sizes import NO_LIMIT
@@ -121,38 +109,24 @@ from miniet.raft.sizes import NO_LIMIT
 __all__ = [
     "NO_LIMIT",
     "NO_NODE",
-    "CompactedError",
     "ConfChange",
-    "ConfChangeTransition",
     "ConfChangeType",
-    "ConfChangeV2",
     "ConfState",
     "Entry",
     "EntryType",
     "HardState",
-    "LogLevel",
     "MemoryStorage",
     "Message",
     "MessageType",
-    "NodeChange",
-    "Progress",
-    "ProgressState",
-    "ProposalDroppedError",
     "RaftConfig",
     "RaftInvariantError",
     "RaftStatistics",
     "RawNode",
-    "ReadState",
     "Ready",
     "Snapshot",
-    "SnapshotOutOfDateError",
     "SoftState",
     "StateType",
     "Status",
-    "StepLocalMessageError",
-    "StepPeerNotFoundError",
-    "StorageStatistics",
-    "UnavailableError",
     "decode_conf_change",
     "encode_conf_change",
 ]

@@ -13,14 +13,11 @@ from typing import Final
 from miniet.common.protowire import fields, read_varint, varint
 from miniet.raft.messages import (
     ConfChange,
-    ConfChangeTransition,
     ConfChangeType,
-    ConfChangeV2,
     ConfState,
     Entry,
     EntryType,
     HardState,
-    NodeChange,
     Snapshot,
 )
 
@@ -148,14 +145,9 @@ def decode_hard_state(buffer: bytes | memoryview) -> HardState:
 
 def encode_conf_state(state: ConfState) -> bytes:
     """Encode a cluster membership as `raftpb.ConfState`."""
-    lists = (
-        (b"\x08", state.voters),
-        (b"\x10", state.learners),
-        (b"\x18", state.voters_outgoing),
-        (b"\x20", state.learners_next),
-    )
-    parts = [tag + varint(node_id) for tag, ids in lists for node_id in ids]
-    parts.append(b"\x28\x01" if state.auto_leave else b"\x28\x00")
+    parts = [b"\x08" + varint(node_id) for node_id in state.voters]
+    parts += [b"\x10" + varint(node_id) for node_id in state.learners]
+    parts.append(b"\x28\x00")  # auto_leave, which etcd always writes
     return b"".join(parts)
 
 
@@ -163,22 +155,17 @@ def decode_conf_state(buffer: bytes | memoryview) -> ConfState:
     """Decode a cluster membership from `raftpb.ConfState`.
 
     Raises:
-        ValueError: `buffer` is not an encoded membership.
+        ValueError: `buffer` is not an encoded membership, or is a joint one.
     """
-    ids: dict[int, list[int]] = {1: [], 2: [], 3: [], 4: []}
-    auto_leave = False
+    voters, learners = [], []
     for number, value in fields(buffer):
-        if number in ids:
-            ids[number].append(_number(value))
-        elif number == 5:
-            auto_leave = _number(value) != 0
-    return ConfState(
-        voters=tuple(ids[1]),
-        learners=tuple(ids[2]),
-        voters_outgoing=tuple(ids[3]),
-        learners_next=tuple(ids[4]),
-        auto_leave=auto_leave,
-    )
+        if number == 1:
+            voters.append(_number(value))
+        elif number == 2:
+            learners.append(_number(value))
+        elif number in (3, 4):
+            raise ValueError("joint memberships are not supported")
+    return ConfState(tuple(voters), tuple(learners))
 
 
 def encode_snapshot(snapshot: Snapshot) -> bytes:
@@ -256,49 +243,6 @@ def decode_conf_change(buffer: bytes | memoryview) -> ConfChange:
         elif number == 4:
             context = _blob(value)
     return ConfChange(change_id, ConfChangeType(kind), node_id, context)
-
-
-def encode_conf_change_v2(change: ConfChangeV2) -> bytes:
-    """Encode a change of several members as the data of a log entry."""
-    parts = [b"\x08", varint(change.transition)]
-    for each in change.changes:
-        inner = b"\x08" + varint(each.type) + b"\x10" + varint(each.node_id)
-        parts += (b"\x12", varint(len(inner)), inner)
-    if change.context:
-        parts += (b"\x1a", varint(len(change.context)), change.context)
-    return b"".join(parts)
-
-
-def decode_conf_change_v2(buffer: bytes | memoryview) -> ConfChangeV2:
-    """Decode a change of several members; its context is a copy.
-
-    Raises:
-        ValueError: `buffer` is not an encoded change.
-    """
-    transition = 0
-    changes = []
-    context = b""
-    for number, value in fields(buffer):
-        if number == 1:
-            transition = _number(value)
-        elif number == 2:
-            inner = {tag: part for tag, part in fields(_view(value)) if tag <= 2}
-            kind, node_id = (_number(inner.get(tag, 0)) for tag in (1, 2))
-            changes.append(NodeChange(ConfChangeType(kind), node_id))
-        elif number == 3:
-            context = _blob(value)
-    return ConfChangeV2(tuple(changes), ConfChangeTransition(transition), context)
-
-
-def decode_change(entry: Entry) -> ConfChangeV2:
-    """Decode the membership change in an entry, in either the v1 or v2 format.
-
-    Raises:
-        ValueError: the entry's data is not an encoded change.
-    """
-    if entry.type == EntryType.CONF_CHANGE:
-        return decode_conf_change(entry.data).as_v2()
-    return decode_conf_change_v2(entry.data)
 
 
 def _number(value: int | memoryview) -> int:

@@ -10,9 +10,8 @@ from miniet.raft.messages import (
     MessageType,
     StateType,
 )
-from miniet.raft.ports import LogLevel
 from miniet.raft.quorum import VoteResult, vote_result
-from miniet.raft.raft import Raft, etcd_name
+from miniet.raft.raft import Raft
 from miniet.raft.replication import broadcast_append, broadcast_heartbeat
 
 CAMPAIGN_TRANSFER: Final = b"CampaignTransfer"
@@ -27,7 +26,6 @@ def tick(raft: Raft) -> None:
             raft.election_elapsed = 0
             hup(raft)
         return
-    raft.heartbeat_elapsed += 1
     if raft.election_elapsed >= raft.config.election_ticks:
         raft.election_elapsed = 0
         if raft.config.check_quorum:
@@ -35,9 +33,7 @@ def tick(raft: Raft) -> None:
             if raft.state != StateType.LEADER:
                 return
         raft.transferee = NO_NODE
-    if raft.heartbeat_elapsed >= raft.config.heartbeat_ticks:
-        raft.heartbeat_elapsed = 0
-        broadcast_heartbeat(raft)
+    broadcast_heartbeat(raft)
 
 
 def is_past_election_timeout(raft: Raft) -> bool:
@@ -51,14 +47,7 @@ def check_quorum(raft: Raft) -> None:
         node_id: node_id == raft.id or each.recent_active
         for node_id, each in raft.progress.items()
     }
-    conf_state = raft.conf_state
-    result = vote_result(conf_state.voters, conf_state.voters_outgoing, answered)
-    if result != VoteResult.WON:
-        raft.log_line(
-            LogLevel.WARN,
-            "%x stepped down to follower since quorum is not active",
-            raft.id,
-        )
+    if vote_result(raft.conf_state.voters, answered) != VoteResult.WON:
         raft.become_follower(raft.term, NO_NODE)
     for node_id in raft.others:
         raft.progress[node_id].recent_active = False
@@ -71,25 +60,15 @@ def hup(raft: Raft, *, is_transfer: bool = False) -> None:
         is_transfer: the leader is transferring leadership to this node, so the pre-vote
             is skipped.
     """
-    if raft.state == StateType.LEADER:
-        raft.debug("%x ignoring MsgHup because already leader", raft.id)
-    elif not raft.is_promotable:
-        raft.log_line(LogLevel.WARN, "%x is unpromotable and can not campaign", raft.id)
-    elif _has_unapplied_conf_change(raft):
-        raft.log_line(
-            LogLevel.WARN,
-            "%x cannot campaign at term %d since there are still pending"
-            " configuration changes to apply",
-            raft.id,
-            raft.term,
-        )
+    if raft.state == StateType.LEADER or not raft.is_promotable:
+        return
+    if _has_unapplied_conf_change(raft):
+        return
+    if raft.config.pre_vote and not is_transfer:
+        raft.become_pre_candidate()
+        _ask_for_votes(raft, MessageType.PRE_VOTE, raft.term + 1, b"")
     else:
-        raft.info("%x is starting a new election at term %d", raft.id, raft.term)
-        if raft.config.pre_vote and not is_transfer:
-            raft.become_pre_candidate()
-            _ask_for_votes(raft, MessageType.PRE_VOTE, raft.term + 1, b"")
-        else:
-            _campaign(raft, CAMPAIGN_TRANSFER if is_transfer else b"")
+        _campaign(raft, CAMPAIGN_TRANSFER if is_transfer else b"")
 
 
 def _campaign(raft: Raft, context: bytes) -> None:
@@ -99,20 +78,11 @@ def _campaign(raft: Raft, context: bytes) -> None:
 
 def _ask_for_votes(raft: Raft, kind: MessageType, term: int, context: bytes) -> None:
     last = raft.log.last_entry_id()
-    for node_id in raft.conf_state.all_voters:
+    for node_id in raft.conf_state.voters:
         if node_id == raft.id:
             # Like any other vote, the node's own vote counts only once it is durable.
             raft.send(Message(_ANSWERS[kind], node_id, term=term))
             continue
-        raft.info(
-            "%x [logterm: %d, index: %d] sent %s request to %x at term %d",
-            raft.id,
-            last.term,
-            last.index,
-            etcd_name(kind),
-            node_id,
-            raft.term,
-        )
         raft.send(
             Message(
                 kind,
@@ -139,21 +109,12 @@ def _has_unapplied_conf_change(raft: Raft) -> bool:
 
 def is_in_lease(raft: Raft, message: Message) -> bool:
     """Whether to ignore a vote request because a leader was heard from recently."""
-    if (
-        not raft.config.check_quorum
-        or raft.lead == NO_NODE
-        or raft.election_elapsed >= raft.config.election_ticks
-        or message.context == CAMPAIGN_TRANSFER
-    ):
-        return False
-    _log_vote(
-        raft,
-        message,
-        "ignored %s from",
-        ": lease is not expired (remaining ticks: %d)",
-        raft.config.election_ticks - raft.election_elapsed,
+    return (
+        raft.config.check_quorum
+        and raft.lead != NO_NODE
+        and raft.election_elapsed < raft.config.election_ticks
+        and message.context != CAMPAIGN_TRANSFER
     )
-    return True
 
 
 def on_vote_request(raft: Raft, message: Message) -> None:
@@ -171,7 +132,6 @@ def on_vote_request(raft: Raft, message: Message) -> None:
     if not can_vote or not raft.log.is_up_to_date(last):
         reject_vote(raft, message)
         return
-    _log_vote(raft, message, "cast %s for")
     # Respond with the request's term, which for a pre-vote is not this node's term.
     raft.send(Message(_ANSWERS[message.type], message.sender, term=message.term))
     if not is_pre_vote:
@@ -181,56 +141,14 @@ def on_vote_request(raft: Raft, message: Message) -> None:
 
 def reject_vote(raft: Raft, message: Message) -> None:
     """Reject a vote request, responding with this node's own term."""
-    _log_vote(raft, message, "rejected %s from")
     answer = _ANSWERS[message.type]
     raft.send(Message(answer, message.sender, term=raft.term, reject=True))
 
 
-def _log_vote(
-    raft: Raft, message: Message, verdict: str, reason: str = "", *args: object
-) -> None:
-    last = raft.log.last_entry_id()
-    raft.info(
-        f"%x [logterm: %d, index: %d, vote: %x] {verdict}"
-        f" %x [logterm: %d, index: %d] at term %d{reason}",
-        raft.id,
-        last.term,
-        last.index,
-        raft.vote,
-        etcd_name(message.type),
-        message.sender,
-        message.log_term,
-        message.index,
-        raft.term,
-        *args,
-    )
-
-
 def on_vote_response(raft: Raft, message: Message) -> None:
     """Count a vote for this candidate or pre-candidate."""
-    name = etcd_name(message.type)
-    raft.info(
-        f"%x received %s{' rejection' if message.reject else ''} from %x at term %d",
-        raft.id,
-        name,
-        message.sender,
-        raft.term,
-    )
     raft.votes.setdefault(message.sender, not message.reject)
-    voters = [
-        granted
-        for node_id, granted in raft.votes.items()
-        if node_id in raft.progress and not raft.progress[node_id].is_learner
-    ]
-    raft.info(
-        "%x has received %d %s votes and %d vote rejections",
-        raft.id,
-        sum(voters),
-        name,
-        len(voters) - sum(voters),
-    )
-    conf_state = raft.conf_state
-    result = vote_result(conf_state.voters, conf_state.voters_outgoing, raft.votes)
+    result = vote_result(raft.conf_state.voters, raft.votes)
     if result == VoteResult.LOST:
         # Use this node's term, not the message's: a pre-vote is for the next term,
         # which never began.
@@ -244,27 +162,4 @@ def on_vote_response(raft: Raft, message: Message) -> None:
 
 def on_timeout_now(raft: Raft, message: Message) -> None:
     """Campaign immediately, because the leader is transferring leadership here."""
-    raft.info(
-        "%x [term %d] received MsgTimeoutNow from %x and starts an election to get"
-        " leadership.",
-        raft.id,
-        raft.term,
-        message.sender,
-    )
     hup(raft, is_transfer=True)
-
-
-def on_late_timeout_now(raft: Raft, message: Message) -> None:
-    """Ignore a leadership transfer, because this node is already campaigning."""
-    raft.debug(
-        "%x [term %d state %s] ignored MsgTimeoutNow from %x",
-        raft.id,
-        raft.term,
-        state_name(raft.state),
-        message.sender,
-    )
-
-
-def state_name(state: StateType) -> str:
-    """Return the role as etcd writes it, for example `StatePreCandidate`."""
-    return "State" + "".join([word.capitalize() for word in state.name.split("_")])

@@ -1,7 +1,6 @@
 """Errors of raft; the texts are etcd's where etcd has the same error."""
 
 from miniet.errors import InvariantError, RequestError
-from miniet.raft.messages import MessageType
 
 
 class RaftInvariantError(InvariantError):
@@ -19,60 +18,40 @@ class StorageError(RequestError):
 class CompactedError(StorageError):
     """The entry was compacted. Read from `first_index` onward, or use a snapshot."""
 
-    def __init__(self, index: int, first_index: int) -> None:
+    def __init__(self) -> None:
         super().__init__("requested index is unavailable due to compaction")
-        self.index = index
-        self.first_index = first_index
 
 
 class UnavailableError(StorageError):
     """The entry is not in the log yet. Request entries only up to `last_index`."""
 
-    def __init__(self, index: int, last_index: int) -> None:
+    def __init__(self) -> None:
         super().__init__("requested entry at index is unavailable")
-        self.index = index
-        self.last_index = last_index
 
 
 class SnapshotOutOfDateError(StorageError):
     """The storage already has this snapshot or a newer one. There is nothing to do."""
 
-    def __init__(self, index: int, stored_index: int) -> None:
-        super().__init__("requested index is older than the existing snapshot")
-        self.index = index
-        self.stored_index = stored_index
-
-
-class SnapshotTemporarilyUnavailableError(StorageError):
-    """The snapshot is still being created. Retry later."""
-
     def __init__(self) -> None:
-        super().__init__("snapshot is temporarily unavailable")
+        super().__init__("requested index is older than the existing snapshot")
 
 
 class ProposalDroppedError(RequestError):
-    """The proposal is not in the log and never will be. Propose again later.
+    """The proposal is not in the log and never will be. Propose again later."""
 
-    Args:
-        reason: why the proposal was dropped; not part of the text that clients see.
-    """
-
-    def __init__(self, reason: str) -> None:
+    def __init__(self) -> None:
         super().__init__("raft proposal dropped")
-        self.reason = reason
 
 
 class StepLocalMessageError(RequestError):
     """A message of a local-only type arrived from outside the node. Discard it."""
 
-    def __init__(self, message_type: MessageType) -> None:
+    def __init__(self) -> None:
         super().__init__("raft: cannot step raft local message")
-        self.message_type = message_type
 
 
 class StepPeerNotFoundError(RequestError):
     """The message's sender is not part of the configuration. Discard the message."""
 
-    def __init__(self, sender: int) -> None:
+    def __init__(self) -> None:
         super().__init__("raft: cannot step as peer not found")
-        self.sender = sender

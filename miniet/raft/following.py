@@ -1,6 +1,5 @@
 """A follower's handlers for messages from its leader."""
 
-from miniet.raft.configuration import describe_configuration
 from miniet.raft.log_slice import EntryId, LogSlice
 from miniet.raft.messages import (
     NO_NODE,
@@ -10,7 +9,6 @@ from miniet.raft.messages import (
     Snapshot,
     StateType,
 )
-from miniet.raft.ports import LogLevel
 from miniet.raft.raft import Raft
 
 
@@ -41,15 +39,6 @@ def on_append(raft: Raft, message: Message) -> None:
     if last is not None:
         _acknowledge(raft, message, last)
         return
-    raft.debug(
-        "%x [logterm: %d, index: %d] rejected MsgApp [logterm: %d, index: %d] from %x",
-        raft.id,
-        log.term_or_zero(message.index),
-        message.index,
-        message.log_term,
-        message.index,
-        message.sender,
-    )
     hint = log.find_conflict_by_term(
         min(message.index, log.last_index()), message.log_term
     )
@@ -77,14 +66,6 @@ def on_snapshot(raft: Raft, message: Message) -> None:
     """Replace the log with the leader's snapshot, unless the log already covers it."""
     snapshot = message.snapshot or Snapshot()
     is_restored = restore(raft, snapshot)
-    raft.info(
-        f"%x [commit: %d] {'restored' if is_restored else 'ignored'} snapshot"
-        " [index: %d, term: %d]",
-        raft.id,
-        raft.log.committed,
-        snapshot.index,
-        snapshot.term,
-    )
     last = raft.log.last_index() if is_restored else raft.log.committed
     _acknowledge(raft, message, last)
 
@@ -99,68 +80,22 @@ def restore(raft: Raft, snapshot: Snapshot) -> bool:
     if snapshot.index <= log.committed:
         return False
     if raft.state != StateType.FOLLOWER:
-        raft.log_line(
-            LogLevel.WARN,
-            "%x attempted to restore snapshot as leader; should never happen",
-            raft.id,
-        )
         raft.become_follower(raft.term + 1, NO_NODE)
         return False
-    if raft.id not in {*conf_state.all_voters, *conf_state.learners}:
-        raft.log_line(
-            LogLevel.WARN,
-            "%x attempted to restore snapshot but it is not in the ConfState %s;"
-            " should never happen",
-            raft.id,
-            describe_configuration(conf_state),
-        )
+    if raft.id not in {*conf_state.voters, *conf_state.learners}:
         return False
     if log.match_term(EntryId(snapshot.term, snapshot.index)):
         # The log already has the snapshot's entries, so only advance the commit index.
         log.commit_to(snapshot.index)
-        _log_restored(raft, "fast-forwarded commit to", snapshot)
         return False
     log.restore(snapshot)
     raft.progress = {}
     raft.switch_to(conf_state)
-    _log_restored(raft, "restored", snapshot)
     return True
-
-
-def _log_restored(raft: Raft, what: str, snapshot: Snapshot) -> None:
-    last = raft.log.last_entry_id()
-    raft.info(
-        f"%x [commit: %d, lastindex: %d, lastterm: %d] {what} snapshot"
-        " [index: %d, term: %d]",
-        raft.id,
-        raft.log.committed,
-        last.index,
-        last.term,
-        snapshot.index,
-        snapshot.term,
-    )
-
-
-def on_forget_leader(raft: Raft, message: Message) -> None:
-    """Forget the leader, so that this node can immediately vote for another one."""
-    if raft.config.lease_based_reads:
-        raft.log_line(
-            LogLevel.ERROR, "ignoring MsgForgetLeader due to ReadOnlyLeaseBased"
-        )
-    elif raft.lead != NO_NODE:
-        raft.info("%x forgetting leader %x at term %d", raft.id, raft.lead, raft.term)
-        raft.lead = NO_NODE
 
 
 def on_read_index_response(raft: Raft, message: Message) -> None:
     """Pass the read index from the leader on to the application."""
     if len(message.entries) != 1:
-        raft.log_line(
-            LogLevel.ERROR,
-            "%x invalid format of MsgReadIndexResp from %x, entries count: %d",
-            raft.id,
-            message.sender,
-            len(message.entries),
-        )
         return
     raft.read_states.append(ReadState(message.index, message.entries[0].data))

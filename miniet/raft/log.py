@@ -9,8 +9,8 @@ from miniet.raft.errors import (
     UnavailableError,
 )
 from miniet.raft.log_slice import EntryId, LogSlice
+from miniet.raft.memory_storage import MemoryStorage
 from miniet.raft.messages import Entry, Snapshot
-from miniet.raft.ports import Logger, LogLevel, Storage
 from miniet.raft.sizes import NO_LIMIT, encoded_bytes, limit_size
 from miniet.raft.unstable import Unstable
 
@@ -29,7 +29,6 @@ class RaftLog:
     """
 
     __slots__ = (
-        "_logger",
         "applied",
         "applying",
         "applying_bytes",
@@ -42,14 +41,12 @@ class RaftLog:
 
     def __init__(
         self,
-        storage: Storage,
-        logger: Logger | None = None,
+        storage: MemoryStorage,
         *,
         applying_bytes_max: int = NO_LIMIT,
     ) -> None:
-        self._logger = logger
         self.storage = storage
-        self.unstable = Unstable(storage.last_index() + 1, logger)
+        self.unstable = Unstable(storage.last_index() + 1)
         # Highest index known to be committed. It never decreases.
         # Invariant: applied <= applying <= committed <= last_index().
         self.committed = storage.first_index() - 1
@@ -66,15 +63,9 @@ class RaftLog:
         self.paused = False
 
     def __repr__(self) -> str:
-        return f"<RaftLog {self.describe()}>"
-
-    def describe(self) -> str:
-        """Format the log's indexes as in etcd's log lines."""
         return (
-            f"committed={self.committed}, applied={self.applied},"
-            f" applying={self.applying}, unstable.offset={self.unstable.offset},"
-            f" unstable.offsetInProgress={self.unstable.offset_in_progress},"
-            f" len(unstable.Entries)={len(self.unstable.entries)}"
+            f"<RaftLog committed={self.committed} applied={self.applied}"
+            f" applying={self.applying} {self.unstable!r}>"
         )
 
     # Positions
@@ -104,12 +95,10 @@ class RaftLog:
         term = self.unstable.maybe_term(index)
         if term is not None:
             return term
-        first = self.first_index()
-        if index + 1 < first:
-            raise CompactedError(index, first)
-        last = self.last_index()
-        if index > last:
-            raise UnavailableError(index, last)
+        if index + 1 < self.first_index():
+            raise CompactedError
+        if index > self.last_index():
+            raise UnavailableError
         return self.storage.term(index)
 
     def term_or_zero(self, index: int) -> int:
@@ -179,15 +168,6 @@ class RaftLog:
         """Return the index of the first of `entries` that is not in the log, or 0."""
         for entry in entries:
             if not self.match_term(EntryId.of(entry)):
-                if self._logger is not None and entry.index <= self.last_index():
-                    self._logger.log(
-                        LogLevel.INFO,
-                        "found conflict at index %d"
-                        " [existing term: %d, conflicting term: %d]",
-                        entry.index,
-                        self.term_or_zero(entry.index),
-                        entry.term,
-                    )
                 return entry.index
         return 0
 
@@ -208,14 +188,6 @@ class RaftLog:
 
     def restore(self, snapshot: Snapshot) -> None:
         """Replace the log with `snapshot`, which counts as applied once stable."""
-        if self._logger is not None:
-            self._logger.log(
-                LogLevel.INFO,
-                "log [%s] starts to restore snapshot [index: %d, term: %d]",
-                self.describe(),
-                snapshot.index,
-                snapshot.term,
-            )
         self.committed = snapshot.index
         self.unstable.restore(snapshot)
 
@@ -281,29 +253,17 @@ class RaftLog:
             raise RaftInvariantError(f"invalid slice {lo} > {hi}")
         first = self.first_index()
         if lo < first:
-            raise CompactedError(lo, first)
+            raise CompactedError
         last = self.last_index()
         if hi > last + 1:
             raise RaftInvariantError(f"slice[{lo},{hi}) out of bound [{first},{last}]")
 
     # Writing entries to stable storage
 
-    def next_unstable_entries(self) -> list[Entry]:
-        """Return a new list of the unstable entries not yet returned in a Ready."""
-        return self.unstable.next_entries()
-
     def has_next_unstable_entries(self) -> bool:
-        """Return whether `next_unstable_entries` would return any entries."""
+        """Return whether `unstable.next_entries` would return any entries."""
         unstable = self.unstable
         return len(unstable.entries) > unstable.offset_in_progress - unstable.offset
-
-    def stable_to(self, last: EntryId) -> None:
-        """Record that the entries up to `last` are durable and in the storage."""
-        self.unstable.stable_to(last)
-
-    def stable_snapshot_to(self, index: int) -> None:
-        """Record that the snapshot at `index` is durable and in the storage."""
-        self.unstable.stable_snapshot_to(index)
 
     # Committing and applying
 
@@ -334,13 +294,9 @@ class RaftLog:
         self.commit_to(at.index)
         return True
 
-    def next_committed_entries(self, *, allow_unstable: bool) -> list[Entry]:
-        """Return the next entries to apply, up to `applying_bytes_max`.
-
-        Args:
-            allow_unstable: also return entries that are not known to be durable.
-        """
-        if not self.has_next_committed_entries(allow_unstable=allow_unstable):
+    def next_committed_entries(self) -> list[Entry]:
+        """Return the next entries to apply, up to `applying_bytes_max`."""
+        if not self.has_next_committed_entries():
             return []
         budget = self.applying_bytes_max - self.applying_bytes
         if budget <= 0:
@@ -348,22 +304,21 @@ class RaftLog:
                 f"applying entry size ({self.applying_bytes_max}"
                 f"-{self.applying_bytes})={budget} not positive"
             )
-        end = self._appliable_index(allow_unstable) + 1
         try:
-            return self.slice(self.applying + 1, end, budget)
+            return self.slice(self.applying + 1, self.committed + 1, budget)
         except CompactedError as error:
             raise RaftInvariantError(
                 f"unexpected error when getting unapplied entries ({error})"
             ) from error
 
-    def has_next_committed_entries(self, *, allow_unstable: bool) -> bool:
+    def has_next_committed_entries(self) -> bool:
         """Return whether `next_committed_entries` would return any entries."""
         if self.paused or self.unstable.snapshot is not None:
             # A pending snapshot has to be applied first.
             return False
-        return self.applying < self._appliable_index(allow_unstable)
+        return self.applying < self.committed
 
-    def accept_applying(self, index: int, size: int, *, allow_unstable: bool) -> None:
+    def accept_applying(self, index: int, size: int) -> None:
         """Record that entries up to `index`, of `size` bytes, are being applied."""
         if index > self.committed:
             raise RaftInvariantError(
@@ -376,8 +331,7 @@ class RaftLog:
         # committed entries were left over: the next one did not fit, even though
         # `applying_bytes` may be just below the limit.
         self.paused = (
-            self.applying_bytes >= self.applying_bytes_max
-            or index < self._appliable_index(allow_unstable)
+            self.applying_bytes >= self.applying_bytes_max or index < self.committed
         )
 
     def applied_to(self, index: int, size: int) -> None:
@@ -391,8 +345,3 @@ class RaftLog:
         self.applying = max(self.applying, index)
         self.applying_bytes = max(0, self.applying_bytes - size)
         self.paused = self.applying_bytes >= self.applying_bytes_max
-
-    def _appliable_index(self, allow_unstable: bool) -> int:
-        if allow_unstable:
-            return self.committed
-        return min(self.committed, self.unstable.offset - 1)

@@ -39,11 +39,6 @@ class LogSlice:
         """Index of the last entry, or of `prev` if there is none."""
         return self.prev.index + len(self.entries)
 
-    @property
-    def last_entry_id(self) -> EntryId:
-        """Id of the last entry, or `prev` if there is none."""
-        return EntryId.of(self.entries[-1]) if self.entries else self.prev
-
     def is_valid(self) -> bool:
         """Return whether the indexes are consecutive and the terms are in order.
 

@@ -11,7 +11,7 @@ from miniet.raft.errors import (
     UnavailableError,
 )
 from miniet.raft.messages import ConfState, Entry, HardState, Snapshot
-from miniet.raft.ports import StorageStatistics
+from miniet.raft.ready import StorageStatistics
 from miniet.raft.sizes import limit_size, payload_bytes
 
 
@@ -96,9 +96,9 @@ class MemoryStorage:
         """
         position = index - self._entries[0].index
         if position < 0:
-            raise CompactedError(index, self.first_index())
+            raise CompactedError
         if position >= len(self._entries):
-            raise UnavailableError(index, self.last_index())
+            raise UnavailableError
         return self._entries[position].term
 
     def entries(self, lo: int, hi: int, bytes_max: int) -> list[Entry]:
@@ -114,13 +114,13 @@ class MemoryStorage:
         """
         offset = self._entries[0].index
         if lo <= offset:
-            raise CompactedError(lo, offset + 1)
+            raise CompactedError
         if hi > self.last_index() + 1:
             raise RaftInvariantError(
                 f"entries' hi({hi}) is out of bound lastindex({self.last_index()})"
             )
         if len(self._entries) == 1:
-            raise UnavailableError(lo, offset)
+            raise UnavailableError
         return limit_size(self._entries[lo - offset : hi - offset], bytes_max)
 
     def snapshot(self) -> Snapshot:
@@ -183,7 +183,7 @@ class MemoryStorage:
         """
         offset = self._entries[0].index
         if index <= offset:
-            raise CompactedError(index, offset + 1)
+            raise CompactedError
         if index > self.last_index():
             raise RaftInvariantError(
                 f"compact {index} is out of bound lastindex({self.last_index()})"
@@ -216,7 +216,7 @@ class MemoryStorage:
             RaftInvariantError: `index` is after the last entry.
         """
         if index <= self._snapshot.index:
-            raise SnapshotOutOfDateError(index, self._snapshot.index)
+            raise SnapshotOutOfDateError
         if index > self.last_index():
             raise RaftInvariantError(
                 f"snapshot {index} is out of bound lastindex({self.last_index()})"
@@ -240,7 +240,7 @@ class MemoryStorage:
         """
         stored_index = self._snapshot.index
         if stored_index != 0 and stored_index >= snapshot.index:
-            raise SnapshotOutOfDateError(snapshot.index, stored_index)
+            raise SnapshotOutOfDateError
         self._snapshot = snapshot
         self._entries = [Entry(snapshot.term, snapshot.index)]
         self._payload_bytes = 0

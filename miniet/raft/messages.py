@@ -15,11 +15,6 @@ from miniet.common.units import size
 NO_NODE: Final = 0
 """The node id that means "none": no leader is known, or no vote was cast."""
 
-APPEND_THREAD: Final = (1 << 64) - 1
-APPLY_THREAD: Final = (1 << 64) - 2
-"""`APPEND_THREAD` and `APPLY_THREAD` are the node ids to which a node addresses
-messages for its own storage when it writes asynchronously."""
-
 
 class EntryType(IntEnum):
     """Type of an entry's data: a request, or a membership change."""
@@ -99,34 +94,10 @@ class SoftState:
 
 @dataclass(slots=True, frozen=True)
 class ConfState:
-    """Membership of the cluster; each tuple is sorted.
-
-    During a joint change there are two sets of voters, and an election or a commit
-    needs a majority of each.
-    """
+    """Membership of the cluster; each tuple is sorted."""
 
     voters: tuple[int, ...] = ()
     learners: tuple[int, ...] = ()
-
-    voters_outgoing: tuple[int, ...] = ()
-    """The voters before the joint change; empty if no joint change is in progress."""
-
-    learners_next: tuple[int, ...] = ()
-    """Voters that become learners when the joint change ends."""
-
-    auto_leave: bool = False
-    """Whether the leader ends the joint change automatically."""
-
-    @property
-    def is_joint(self) -> bool:
-        return bool(self.voters_outgoing)
-
-    @property
-    def all_voters(self) -> tuple[int, ...]:
-        """The union of `voters` and `voters_outgoing`, sorted."""
-        if not self.voters_outgoing:
-            return self.voters
-        return tuple(sorted({*self.voters, *self.voters_outgoing}))
 
 
 @dataclass(slots=True, frozen=True)
@@ -211,7 +182,7 @@ NO_ENTRIES: Final[tuple[Entry, ...]] = ()
 
 @dataclass(slots=True)
 class Message:
-    """One message between nodes, or between a node and its own storage.
+    """One message between nodes.
 
     `__init__` is written by hand because mypyc does not compile a dataclass's own.
     """
@@ -230,9 +201,6 @@ class Message:
     entries: Sequence[Entry]
     commit: int
 
-    vote: int
-    """Only in `STORAGE_APPEND`: the vote to store."""
-
     snapshot: Snapshot | None
     reject: bool
 
@@ -244,10 +212,6 @@ class Message:
     """Identifies a heartbeat's read requests, or gives the reason for a vote
     request."""
 
-    responses: Sequence[Message]
-    """Only in messages to the node's own storage: the messages to send when the storage
-    has finished the work."""
-
     def __init__(
         self,
         type: MessageType,
@@ -258,12 +222,10 @@ class Message:
         index: int = 0,
         entries: Sequence[Entry] = NO_ENTRIES,
         commit: int = 0,
-        vote: int = NO_NODE,
         snapshot: Snapshot | None = None,
         reject: bool = False,
         reject_hint: int = 0,
         context: bytes = b"",
-        responses: Sequence[Message] = (),
     ) -> None:
         self.type = type
         self.to = to
@@ -273,12 +235,10 @@ class Message:
         self.index = index
         self.entries = entries
         self.commit = commit
-        self.vote = vote
         self.snapshot = snapshot
         self.reject = reject
         self.reject_hint = reject_hint
         self.context = context
-        self.responses = responses
 
 
 class ConfChangeType(IntEnum):
@@ -297,42 +257,6 @@ class ConfChange:
     id: int
     type: ConfChangeType
     node_id: int
-    context: bytes = b""
-
-    def as_v2(self) -> ConfChangeV2:
-        """Return the same change in the v2 format."""
-        return ConfChangeV2(
-            (NodeChange(self.type, self.node_id),), context=self.context
-        )
-
-
-class ConfChangeTransition(IntEnum):
-    """How a `ConfChangeV2` is carried out.
-
-    `AUTO`: in one step if at most one voter changes, else as `JOINT_IMPLICIT`.
-    `JOINT_IMPLICIT`: by a joint change that the leader ends automatically.
-    `JOINT_EXPLICIT`: by a joint change that ends with an empty `ConfChangeV2`.
-    """
-
-    AUTO = 0
-    JOINT_IMPLICIT = 1
-    JOINT_EXPLICIT = 2
-
-
-@dataclass(slots=True, frozen=True)
-class NodeChange:
-    """The change to one node within a `ConfChangeV2`."""
-
-    type: ConfChangeType
-    node_id: int
-
-
-@dataclass(slots=True, frozen=True)
-class ConfChangeV2:
-    """A change of any number of members; without `changes` it ends a joint change."""
-
-    changes: tuple[NodeChange, ...] = ()
-    transition: ConfChangeTransition = ConfChangeTransition.AUTO
     context: bytes = b""
 
 

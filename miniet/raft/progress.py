@@ -5,7 +5,6 @@ from enum import IntEnum
 from typing import Final
 
 from miniet.raft.errors import RaftInvariantError
-from miniet.raft.sizes import NO_LIMIT
 
 
 class ProgressState(IntEnum):
@@ -15,12 +14,6 @@ class ProgressState(IntEnum):
     REPLICATE = 1
     SNAPSHOT = 2
 
-
-_NAMES: Final = {
-    ProgressState.PROBE: "StateProbe",
-    ProgressState.REPLICATE: "StateReplicate",
-    ProgressState.SNAPSHOT: "StateSnapshot",
-}
 
 PROGRESS_TRANSITIONS: Final = frozenset(
     {
@@ -44,15 +37,12 @@ class Inflights:
     Memory: a tuple per message until it is acknowledged, at most `count_max`.
     """
 
-    __slots__ = ("_window", "bytes_max", "count_max", "payload_bytes")
+    __slots__ = ("_window", "count_max", "payload_bytes")
 
-    def __init__(self, count_max: int, bytes_max: int = 0) -> None:
+    def __init__(self, count_max: int) -> None:
         # (index of the last entry, payload bytes) of each message.
         self._window: deque[tuple[int, int]] = deque()
         self.count_max = count_max
-        # Limit on the window's payload bytes; the last message added may exceed it. An
-        # argument of 0 means no limit.
-        self.bytes_max = bytes_max or NO_LIMIT
         # Sum over all messages in the window.
         self.payload_bytes = 0
 
@@ -61,10 +51,8 @@ class Inflights:
 
     @property
     def is_full(self) -> bool:
-        """Whether the window has reached its message or byte limit."""
-        return (
-            len(self._window) >= self.count_max or self.payload_bytes >= self.bytes_max
-        )
+        """Whether the window has reached its limit."""
+        return len(self._window) >= self.count_max
 
     def add(self, last_index: int, payload_bytes: int) -> None:
         """Add a message whose last entry is at `last_index`.
@@ -86,13 +74,6 @@ class Inflights:
         """Remove all messages."""
         self._window.clear()
         self.payload_bytes = 0
-
-    def copy(self) -> Inflights:
-        """Return an independent copy."""
-        other = Inflights(self.count_max, self.bytes_max)
-        other._window = self._window.copy()
-        other.payload_bytes = self.payload_bytes
-        return other
 
 
 class Progress:
@@ -146,33 +127,6 @@ class Progress:
         self.is_stalled = False
         self.inflights = inflights
         self.is_learner = False
-
-    def __str__(self) -> str:
-        """Describe the progress as etcd's log lines do."""
-        parts = [f"{_NAMES[self.state]} match={self.match} next={self.next}"]
-        if self.is_learner:
-            parts.append("learner")
-        if self.is_paused:
-            parts.append("paused")
-        if self.pending_snapshot:
-            parts.append(f"pendingSnap={self.pending_snapshot}")
-        if not self.recent_active:
-            parts.append("inactive")
-        if self.inflights:
-            full = "[full]" if self.inflights.is_full else ""
-            parts.append(f"inflight={len(self.inflights)}{full}")
-        return " ".join(parts)
-
-    def copy(self) -> Progress:
-        """Return an independent copy."""
-        other = Progress(self.match, self.next, self.inflights.copy())
-        other.sent_commit = self.sent_commit
-        other.state = self.state
-        other.pending_snapshot = self.pending_snapshot
-        other.recent_active = self.recent_active
-        other.is_stalled = self.is_stalled
-        other.is_learner = self.is_learner
-        return other
 
     @property
     def is_paused(self) -> bool:

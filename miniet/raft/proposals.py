@@ -2,16 +2,12 @@
 
 from typing import Final
 
-from miniet.raft.codec import decode_change
-from miniet.raft.configuration import (
-    changed,
-    describe_change,
-    describe_configuration,
-)
+from miniet.raft.codec import decode_conf_change
+from miniet.raft.configuration import changed
 from miniet.raft.errors import ProposalDroppedError, RaftInvariantError
 from miniet.raft.messages import (
     NO_NODE,
-    ConfChangeV2,
+    ConfChange,
     ConfState,
     Entry,
     EntryType,
@@ -45,24 +41,22 @@ def propose(raft: Raft, entries: list[Entry]) -> None:
     if raft.state != _LEADER:
         _forward(raft, entries)
         return
-    if raft.id not in raft.progress:
-        raise ProposalDroppedError("this node was removed")
+    if raft.id not in raft.progress:  # this node was removed
+        raise ProposalDroppedError
     if raft.transferee != NO_NODE:
-        raft.debug(
-            "%x [term %d] transfer leadership to %x is in progress; dropping proposal",
-            raft.id,
-            raft.term,
-            raft.transferee,
-        )
-        raise ProposalDroppedError("leadership transfer in progress")
+        raise ProposalDroppedError
     pending_conf_index = raft.pending_conf_index
     for position, entry in enumerate(entries):
         if entry.type == _NORMAL:
             continue
-        if _may_enter(raft, decode_change(entry), pending_conf_index):
-            pending_conf_index = raft.log.last_index() + 1 + position
-        else:
+        if entry.type != EntryType.CONF_CHANGE:
+            raise ValueError("joint membership changes are not supported")
+        decode_conf_change(entry.data)  # rejects a malformed change
+        if pending_conf_index > raft.log.applied:
+            # An earlier change may not be applied yet.
             entries[position] = Entry()
+        else:
+            pending_conf_index = raft.log.last_index() + 1 + position
     raft.append(entries)
     raft.pending_conf_index = pending_conf_index
     broadcast_append(raft)
@@ -70,46 +64,11 @@ def propose(raft: Raft, entries: list[Entry]) -> None:
 
 def _forward(raft: Raft, entries: list[Entry]) -> None:
     if raft.lead == NO_NODE or raft.state != StateType.FOLLOWER:
-        raft.info("%x no leader at term %d; dropping proposal", raft.id, raft.term)
-        raise ProposalDroppedError("no leader")
-    if not raft.config.forward_proposals:
-        raft.info(
-            "%x not forwarding to leader %x at term %d; dropping proposal",
-            raft.id,
-            raft.lead,
-            raft.term,
-        )
-        raise ProposalDroppedError("this node is not the leader")
+        raise ProposalDroppedError
     raft.send(Message(MessageType.PROP, raft.lead, entries=entries))
 
 
-def _may_enter(raft: Raft, change: ConfChangeV2, pending_conf_index: int) -> bool:
-    """Whether a membership change may be appended now; if not, log the reason."""
-    is_joint, wants_to_leave = raft.conf_state.is_joint, not change.changes
-    if pending_conf_index > raft.log.applied:
-        reason = (
-            f"possible unapplied conf change at index {pending_conf_index}"
-            f" (applied to {raft.log.applied})"
-        )
-    elif is_joint and not wants_to_leave:
-        reason = "must transition out of joint config first"
-    elif wants_to_leave and not is_joint:
-        reason = "not in joint state; refusing empty conf change"
-    else:
-        return True
-    if not raft.config.validate_conf_changes:
-        return True
-    raft.info(
-        "%x ignoring conf change %s at config %s: %s",
-        raft.id,
-        describe_change(change),
-        describe_configuration(raft.conf_state),
-        reason,
-    )
-    return False
-
-
-def apply_conf_change(raft: Raft, change: ConfChangeV2) -> ConfState:
+def apply_conf_change(raft: Raft, change: ConfChange) -> ConfState:
     """Apply a committed membership change; return the new configuration.
 
     Raises:
@@ -120,10 +79,8 @@ def apply_conf_change(raft: Raft, change: ConfChangeV2) -> ConfState:
         return raft.conf_state
     own = raft.progress.get(raft.id)
     if own is None or own.is_learner:
-        # This leader is no longer a voter. Unless it steps down here, it keeps leading
-        # without counting itself toward the quorum.
-        if raft.config.step_down_on_removal:
-            raft.become_follower(raft.term, NO_NODE)
+        # This leader is no longer a voter. It keeps leading, without counting itself
+        # toward the quorum.
         return raft.conf_state
     if maybe_commit(raft):
         # The new quorum may be smaller, so the change itself can commit more entries.
@@ -133,7 +90,7 @@ def apply_conf_change(raft: Raft, change: ConfChangeV2) -> ConfState:
         # Send new members their first message.
         for node_id in raft.others:
             send_append(raft, node_id, even_if_empty=False)
-    if raft.transferee not in raft.conf_state.all_voters:
+    if raft.transferee not in raft.conf_state.voters:
         raft.transferee = NO_NODE
     return raft.conf_state
 
@@ -141,33 +98,9 @@ def apply_conf_change(raft: Raft, change: ConfChangeV2) -> ConfState:
 def applied_to(raft: Raft, index: int, encoded: int, payload: int) -> None:
     """Record that the entries up to `index` have been applied.
 
-    If they include the change to a joint configuration with `auto_leave` set, the
-    leader proposes to leave that configuration.
-
     Args:
         encoded, payload: encoded size and payload size of these entries, in bytes.
     """
     raft.log.applied_to(index, encoded)
     # `uncommitted_bytes` never included entries of earlier terms, so clamp it at 0.
     raft.uncommitted_bytes = max(0, raft.uncommitted_bytes - payload)
-    if (
-        not raft.conf_state.auto_leave
-        or raft.state != StateType.LEADER
-        or index < raft.pending_conf_index
-    ):
-        return
-    configuration = describe_configuration(raft.conf_state)
-    try:
-        propose(raft, [Entry(type=EntryType.CONF_CHANGE_V2)])
-    except ProposalDroppedError as error:
-        # The proposal is retried when the next entry is applied.
-        raft.debug(
-            "not initiating automatic transition out of joint configuration %s: %s",
-            configuration,
-            error,
-        )
-    else:
-        raft.info(
-            "initiating automatic transition out of joint configuration %s",
-            configuration,
-        )

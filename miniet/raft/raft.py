@@ -4,9 +4,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from miniet.raft.config import RaftConfig
-from miniet.raft.configuration import describe_configuration
-from miniet.raft.errors import ProposalDroppedError, RaftInvariantError
+from miniet.raft.errors import RaftInvariantError
 from miniet.raft.log import RaftLog
+from miniet.raft.memory_storage import MemoryStorage
 from miniet.raft.messages import (
     NO_NODE,
     ConfState,
@@ -18,7 +18,6 @@ from miniet.raft.messages import (
     SoftState,
     StateType,
 )
-from miniet.raft.ports import Logger, LogLevel, Storage
 from miniet.raft.progress import Inflights, Progress
 from miniet.raft.read_only import ReadOnly, ReadRequest
 from miniet.raft.sizes import payload_bytes
@@ -78,11 +77,9 @@ class Raft:
     """
 
     __slots__ = (
-        "_logger",
         "conf_state",
         "config",
         "election_elapsed",
-        "heartbeat_elapsed",
         "id",
         "lead",
         "log",
@@ -103,15 +100,10 @@ class Raft:
         "votes",
     )
 
-    def __init__(
-        self, config: RaftConfig, storage: Storage, logger: Logger | None = None
-    ) -> None:
-        self._logger = logger
+    def __init__(self, config: RaftConfig, storage: MemoryStorage) -> None:
         self.config = config
         self.id = config.id
-        self.log = RaftLog(
-            storage, logger, applying_bytes_max=config.ready_committed_bytes_max
-        )
+        self.log = RaftLog(storage, applying_bytes_max=config.ready_committed_bytes_max)
         self.term = 0
         self.vote = NO_NODE
         self.lead = NO_NODE
@@ -136,7 +128,6 @@ class Raft:
         # expires.
         self.election_elapsed = 0
         self.randomized_election_ticks = 0
-        self.heartbeat_elapsed = 0
         # `read_only` holds the reads that wait for a quorum. `postponed_reads` holds
         # those that must first wait for the first commit of the term.
         self.read_only = ReadOnly()
@@ -152,7 +143,6 @@ class Raft:
         if config.applied > 0:
             self.log.applied_to(config.applied, 0)
         self.become_follower(self.term, NO_NODE)
-        self._log_start()
 
     def __repr__(self) -> str:
         return f"<Raft {self.id:x} {self.state.name} term={self.term} log={self.log!r}>"
@@ -184,21 +174,18 @@ class Raft:
         self._change_role(StateType.FOLLOWER)
         self._reset(term)
         self.lead = lead
-        self.info("%x became follower at term %d", self.id, term)
 
     def become_pre_candidate(self) -> None:
         """Become a pre-candidate, leaving the term and the vote unchanged."""
         self._change_role(StateType.PRE_CANDIDATE)
         self.votes = {}
         self.lead = NO_NODE
-        self.info("%x became pre-candidate at term %d", self.id, self.term)
 
     def become_candidate(self) -> None:
         """Start the next term and vote for this node in it."""
         self._change_role(StateType.CANDIDATE)
         self._reset(self.term + 1)
         self.vote = self.id
-        self.info("%x became candidate at term %d", self.id, self.term)
 
     def become_leader(self) -> None:
         """Become leader of the term and append an empty entry.
@@ -214,7 +201,6 @@ class Raft:
         # Any entry that is not applied yet may be a membership change.
         self.pending_conf_index = self.log.last_index()
         self.append([Entry()])
-        self.info("%x became leader at term %d", self.id, self.term)
 
     def _change_role(self, role: StateType) -> None:
         if (self.state, role) not in TRANSITIONS:
@@ -228,7 +214,7 @@ class Raft:
             self.vote = NO_NODE
         self.lead = NO_NODE
         self.transferee = NO_NODE
-        self.election_elapsed = self.heartbeat_elapsed = 0
+        self.election_elapsed = 0
         ticks = self.config.election_ticks
         self.randomized_election_ticks = self.config.random.randrange(ticks, 2 * ticks)
         self.votes = {}
@@ -249,7 +235,7 @@ class Raft:
         """Switch to a new configuration; members that stay keep their progress."""
         self.conf_state = conf_state
         before, self.progress = self.progress, {}
-        for node_id in sorted({*conf_state.all_voters, *conf_state.learners}):
+        for node_id in sorted({*conf_state.voters, *conf_state.learners}):
             each = before.get(node_id)
             if each is None:
                 each = self._new_progress(max(self.log.last_index(), 1))
@@ -258,28 +244,15 @@ class Raft:
             each.is_learner = node_id in conf_state.learners
             self.progress[node_id] = each
         self.others = tuple([each for each in self.progress if each != self.id])
-        self.info(
-            "%x switched to configuration %s",
-            self.id,
-            describe_configuration(conf_state),
-        )
 
     def _new_progress(self, next_index: int) -> Progress:
-        config = self.config
-        inflights = Inflights(config.inflight_messages_max, config.inflight_bytes_max)
-        return Progress(0, next_index, inflights)
+        return Progress(0, next_index, Inflights(self.config.inflight_messages_max))
 
     # Log and messages
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Append `entries` to the leader's log, and queue its own acknowledgement.
-
-        Raises:
-            ProposalDroppedError: too many bytes are uncommitted; nothing was appended.
-        """
-        payload = payload_bytes(entries)
-        self._admit(payload)
-        self.uncommitted_bytes += payload
+        """Append `entries` to the leader's log, and queue its own acknowledgement."""
+        self.uncommitted_bytes += payload_bytes(entries)
         term = self.term
         index = self.log.last_index()
         for entry in entries:
@@ -288,22 +261,6 @@ class Raft:
             entry.index = index
         self.log.append(entries)
         self.send(Message(MessageType.APP_RESP, self.id, index=index))
-
-    def _admit(self, payload: int) -> None:
-        limit = self.config.uncommitted_bytes_max
-        if not limit or not self.uncommitted_bytes or not payload:
-            # While nothing is uncommitted, a proposal of any size is accepted. Entries
-            # without data are always accepted: raft appends one when a leader is
-            # elected, and when a joint configuration ends.
-            return
-        if self.uncommitted_bytes + payload > limit:
-            self.log_line(
-                LogLevel.WARN,
-                "%x appending new entries to log would exceed uncommitted entry"
-                " size limit; dropping proposal",
-                self.id,
-            )
-            raise ProposalDroppedError("uncommitted entry size limit")
 
     def send(self, message: Message) -> None:
         """Queue an outgoing message, filling in its sender and term.
@@ -350,38 +307,7 @@ class Raft:
         self.term = hard_state.term
         self.vote = hard_state.vote
 
-    def _log_start(self) -> None:
-        last = self.log.last_entry_id()
-        self.info(
-            "newRaft %x [peers: [%s], term: %d, commit: %d, applied: %d,"
-            " lastindex: %d, lastterm: %d]",
-            self.id,
-            ",".join([f"{node_id:x}" for node_id in self.conf_state.all_voters]),
-            self.term,
-            self.log.committed,
-            self.log.applied,
-            last.index,
-            last.term,
-        )
-
-    # Log lines
-
-    def log_line(self, level: LogLevel, template: str, *args: object) -> None:
-        """Write a line to the logger, if there is one."""
-        if self._logger is not None:
-            self._logger.log(level, template, *args)
-
-    def info(self, template: str, *args: object) -> None:
-        """Write a line of level INFO."""
-        if self._logger is not None:
-            self._logger.log(LogLevel.INFO, template, *args)
-
-    def debug(self, template: str, *args: object) -> None:
-        """Write a line of level DEBUG."""
-        if self._logger is not None:
-            self._logger.log(LogLevel.DEBUG, template, *args)
-
 
 def etcd_name(kind: MessageType) -> str:
-    """Return the message type as etcd logs it, for example `MsgVoteResp`."""
+    """Return the message type as etcd names it, for example `MsgVoteResp`."""
     return "Msg" + "".join([word.capitalize() for word in kind.name.split("_")])

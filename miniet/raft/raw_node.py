@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from miniet.raft.codec import encode_conf_change, encode_conf_change_v2
+from miniet.raft.codec import encode_conf_change
 from miniet.raft.config import RaftConfig
 from miniet.raft.configuration import changed
 from miniet.raft.elections import hup, tick
@@ -13,15 +13,13 @@ from miniet.raft.errors import (
     StepPeerNotFoundError,
 )
 from miniet.raft.log_slice import EntryId
+from miniet.raft.memory_storage import MemoryStorage
 from miniet.raft.messages import (
-    APPEND_THREAD,
-    APPLY_THREAD,
     LOCAL_MESSAGE_TYPES,
     NO_NODE,
     RESPONSE_MESSAGE_TYPES,
     ConfChange,
     ConfChangeType,
-    ConfChangeV2,
     ConfState,
     Entry,
     EntryType,
@@ -30,13 +28,11 @@ from miniet.raft.messages import (
     Snapshot,
     StateType,
 )
-from miniet.raft.ports import Logger, Storage
 from miniet.raft.proposals import applied_to, apply_conf_change, propose
 from miniet.raft.raft import Raft
 from miniet.raft.ready import RaftStatistics, Ready, Status
 from miniet.raft.sizes import encoded_bytes, payload_bytes
 from miniet.raft.steps import step
-from miniet.raft.storage_messages import append_message, apply_message, stable_to
 
 
 @dataclass(slots=True)
@@ -88,7 +84,6 @@ class RawNode:
         storage: empty for a new node. After a restart, fill it first: call
             `apply_snapshot` with the newest snapshot, `set_hard_state`, and `append`
             with all later entries.
-        logger: receives the log lines; None = log nothing.
     Raises:
         RaftInvariantError: hard state and log in the storage contradict each other.
     Source: etcd-io/raft v3.7.0 rawnode.go.
@@ -97,7 +92,6 @@ class RawNode:
     __slots__ = (
         "_accepted_hard_state",
         "_accepted_soft_state",
-        "_allow_unstable",
         "_applied_conf_state",
         "_handout",
         "_is_apply_paused",
@@ -105,13 +99,8 @@ class RawNode:
         "_unapplied",
     )
 
-    def __init__(
-        self, config: RaftConfig, storage: Storage, logger: Logger | None = None
-    ) -> None:
-        self._raft = Raft(config, storage, logger)
-        # Whether entries may be handed out to be applied before they are durable. If
-        # storage writes are asynchronous, entries must be reported as durable first.
-        self._allow_unstable = not config.async_storage_writes
+    def __init__(self, config: RaftConfig, storage: MemoryStorage) -> None:
+        self._raft = Raft(config, storage)
         # States that the application knows already; a Ready has only changed states.
         self._accepted_soft_state = self._raft.soft_state
         self._accepted_hard_state = self._raft.hard_state
@@ -159,7 +148,7 @@ class RawNode:
         # Apply the changes now, so that the node can campaign. The application applies
         # them again after the first Ready, which changes nothing.
         for change in changes:
-            apply_conf_change(raft, change.as_v2())
+            apply_conf_change(raft, change)
 
     # Inputs
 
@@ -208,7 +197,7 @@ class RawNode:
         propose(self._raft, entries)
         return entries[0].index
 
-    def propose_conf_change(self, change: ConfChange | ConfChangeV2) -> None:
+    def propose_conf_change(self, change: ConfChange) -> None:
         """Append a membership change; call `apply_conf_change` once it is committed.
 
         Only one change can be pending: if an earlier change is not applied yet, an
@@ -217,14 +206,10 @@ class RawNode:
         Raises:
             ProposalDroppedError: there is no leader, or it takes no proposals now.
         """
-        if isinstance(change, ConfChange):
-            entry = Entry(type=EntryType.CONF_CHANGE, data=encode_conf_change(change))
-        else:
-            data = encode_conf_change_v2(change)
-            entry = Entry(type=EntryType.CONF_CHANGE_V2, data=data)
+        entry = Entry(type=EntryType.CONF_CHANGE, data=encode_conf_change(change))
         propose(self._raft, [entry])
 
-    def apply_conf_change(self, change: ConfChange | ConfChangeV2) -> ConfState:
+    def apply_conf_change(self, change: ConfChange) -> ConfState:
         """Apply a committed membership change; return the new membership.
 
         Args:
@@ -234,8 +219,6 @@ class RawNode:
             RaftInvariantError: the change does not fit the membership, for example
                 because no voter would be left.
         """
-        if isinstance(change, ConfChange):
-            change = change.as_v2()
         if self._raft.log.unstable.snapshot is None:
             self._applied_conf_state = apply_conf_change(self._raft, change)
         else:
@@ -246,7 +229,7 @@ class RawNode:
         return self._applied_conf_state
 
     def step(self, message: Message) -> None:
-        """Handle a message from another node, or from this node's storage.
+        """Handle a message from another node.
 
         Raises:
             StepLocalMessageError: only the node itself may create this message.
@@ -255,14 +238,13 @@ class RawNode:
             ValueError: a proposed membership change is malformed.
             RaftInvariantError: the message contradicts what is committed here.
         """
-        if message.sender not in (APPEND_THREAD, APPLY_THREAD):
-            if message.type in LOCAL_MESSAGE_TYPES:
-                raise StepLocalMessageError(message.type)
-            if (
-                message.type in RESPONSE_MESSAGE_TYPES
-                and message.sender not in self._raft.progress
-            ):
-                raise StepPeerNotFoundError(message.sender)
+        if message.type in LOCAL_MESSAGE_TYPES:
+            raise StepLocalMessageError
+        if (
+            message.type in RESPONSE_MESSAGE_TYPES
+            and message.sender not in self._raft.progress
+        ):
+            raise StepPeerNotFoundError
         step(self._raft, message)
 
     def read_index(self, context: bytes | memoryview) -> None:
@@ -282,10 +264,6 @@ class RawNode:
         The leader abandons the transfer after an election timeout.
         """
         step(self._raft, Message(MessageType.TRANSFER_LEADER, sender=node_id))
-
-    def forget_leader(self) -> None:
-        """Make a follower forget its leader, so that it can vote immediately."""
-        step(self._raft, Message(MessageType.FORGET_LEADER))
 
     def report_unreachable(self, node_id: int) -> None:
         """Report that a message to a node was probably lost."""
@@ -314,10 +292,7 @@ class RawNode:
             return False
         return bool(
             log.has_next_unstable_entries()
-            or (
-                not self._is_apply_paused
-                and log.has_next_committed_entries(allow_unstable=self._allow_unstable)
-            )
+            or (not self._is_apply_paused and log.has_next_committed_entries())
             or raft.messages
             or raft.messages_after_append
             or raft.read_states
@@ -345,7 +320,7 @@ class RawNode:
                 "two accepted Ready structs without call to Advance"
             )
         raft, log = self._raft, self._raft.log
-        entries = log.next_unstable_entries()
+        entries = log.unstable.next_entries()
         has_new_vote = self._has_new_term_or_vote()
         has_new_commit = log.committed != self._accepted_hard_state.commit
         ready = Ready(
@@ -355,7 +330,7 @@ class RawNode:
             snapshot=log.unstable.next_snapshot(),
             committed_entries=[]
             if self._is_apply_paused
-            else log.next_committed_entries(allow_unstable=self._allow_unstable),
+            else log.next_committed_entries(),
             messages=raft.messages,
             read_states=raft.read_states,
             must_sync=bool(entries) or has_new_vote,
@@ -367,13 +342,8 @@ class RawNode:
         """Report that everything in the last Ready has been done.
 
         Raises:
-            RaftInvariantError: no Ready has been taken since the last call, or
-                `async_storage_writes` is set.
+            RaftInvariantError: no Ready has been taken since the last call.
         """
-        if not self._allow_unstable:
-            raise RaftInvariantError(
-                "Advance must not be called when using AsyncStorageWrites"
-            )
         handout = self._handout
         if handout is None:
             raise RaftInvariantError("Advance was called without a pending Ready")
@@ -382,8 +352,13 @@ class RawNode:
         # that `stable_to` drops.
         for message in handout.own_messages:
             step(self._raft, message)
-        if handout.last is not None or handout.snapshot is not None:
-            stable_to(self._raft, handout.term, handout.last, handout.snapshot)
+        # If the term has changed, the entries may have been replaced since the Ready,
+        # so it is unknown which are on disk. Then they wait for a later Ready.
+        if handout.last is not None and handout.term == self._raft.term:
+            self._raft.log.unstable.stable_to(handout.last)
+        if handout.snapshot is not None:
+            self._raft.log.unstable.stable_snapshot_to(handout.snapshot.index)
+            applied_to(self._raft, handout.snapshot.index, 0, 0)
         if handout.applying and self._is_apply_paused:
             self._unapplied = handout
         elif handout.applying:
@@ -426,34 +401,23 @@ class RawNode:
             self._applied_conf_state = ready.snapshot.conf_state
         committed = ready.committed_entries
         size = encoded_bytes(committed)
-        if not self._allow_unstable:
-            order = append_message(
-                raft, ready.hard_state, ready.entries, ready.snapshot
-            )
-            if order is not None:
-                ready.messages.append(order)
-            if committed:
-                ready.messages.append(apply_message(raft, committed))
-        else:
-            own_messages: list[Message] = []
-            for message in raft.messages_after_append:
-                is_own = message.to == raft.id
-                (own_messages if is_own else ready.messages).append(message)
-            self._handout = _Handout(
-                term=raft.term,
-                last=log.last_entry_id() if log.unstable.entries else None,
-                snapshot=ready.snapshot,
-                own_messages=own_messages,
-                applying=committed[-1].index if committed else 0,
-                encoded_bytes=size,
-                payload_bytes=payload_bytes(committed),
-            )
+        own_messages: list[Message] = []
+        for message in raft.messages_after_append:
+            is_own = message.to == raft.id
+            (own_messages if is_own else ready.messages).append(message)
+        self._handout = _Handout(
+            term=raft.term,
+            last=log.last_entry_id() if log.unstable.entries else None,
+            snapshot=ready.snapshot,
+            own_messages=own_messages,
+            applying=committed[-1].index if committed else 0,
+            encoded_bytes=size,
+            payload_bytes=payload_bytes(committed),
+        )
         raft.messages, raft.messages_after_append, raft.read_states = [], [], []
         log.unstable.accept_in_progress()
         if committed:
-            log.accept_applying(
-                committed[-1].index, size, allow_unstable=self._allow_unstable
-            )
+            log.accept_applying(committed[-1].index, size)
 
     # Status and statistics
 
@@ -473,17 +437,16 @@ class RawNode:
         return self._raft.lead
 
     def status(self) -> Status:
-        """Return the node's term, role, indexes and membership."""
+        """Return the node's term, role and membership."""
         raft = self._raft
         leads = raft.state == StateType.LEADER
         return Status(
             raft.id,
             raft.hard_state,
             raft.soft_state,
-            raft.log.applied,
             raft.conf_state,
             raft.transferee,
-            {each: raft.progress[each].copy() for each in raft.progress if leads},
+            raft.progress if leads else {},
         )
 
     def statistics(self) -> RaftStatistics:

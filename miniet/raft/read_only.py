@@ -74,9 +74,7 @@ class ReadOnly:
         """Remove and return the confirmed requests with their commit indexes."""
         if not self._waiting:
             return []
-        number = committed_index(
-            conf_state.voters, conf_state.voters_outgoing, self._acknowledged
-        )
+        number = committed_index(conf_state.voters, self._acknowledged)
         count = max(0, number - self._confirmed_total)
         confirmed, self._waiting = self._waiting[:count], self._waiting[count:]
         self._confirmed_total += len(confirmed)

@@ -14,7 +14,7 @@ def read_index(raft: Raft, request: ReadRequest) -> None:
     """
     if not has_committed_in_term(raft):
         raft.postponed_reads.append(request)
-    elif raft.config.lease_based_reads or raft.conf_state.all_voters == (raft.id,):
+    elif raft.conf_state.voters == (raft.id,):
         _answer(raft, raft.log.committed, request)
     else:
         raft.read_only.add(raft.log.committed, request)

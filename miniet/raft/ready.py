@@ -1,6 +1,6 @@
 """The values that `RawNode` returns: `Ready`, `Status` and `RaftStatistics`."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from miniet.raft.messages import (
     ConfState,
@@ -11,7 +11,6 @@ from miniet.raft.messages import (
     Snapshot,
     SoftState,
 )
-from miniet.raft.ports import StorageStatistics
 from miniet.raft.progress import Progress
 
 
@@ -96,17 +95,40 @@ class Status:
     id: int
     hard_state: HardState
     soft_state: SoftState
-    applied: int
-    """Last index that `advance` has confirmed as applied."""
 
     conf_state: ConfState
     """Membership after the last applied change."""
 
-    transferee: int = 0
+    transferee: int
     """Target of this leader's leadership transfer; 0 = none."""
 
-    progress: dict[int, Progress] = field(default_factory=dict)
-    """On a leader: each member's replication progress, by node id."""
+    progress: dict[int, Progress]
+    """On a leader: each member's replication progress, by node id.
+
+    These are the node's own records, so read them before the next call to the node."""
+
+
+@dataclass(slots=True, frozen=True)
+class StorageStatistics:
+    """Counts and sizes of what a storage keeps in memory."""
+
+    entry_count: int
+    """Number of entries, without the dummy entry before the first one."""
+
+    entry_payload_bytes: int
+    """Sum of the lengths of the entries' `data`."""
+
+    first_index: int
+    """Index of the first entry, or of the next entry if there is none."""
+
+    last_index: int
+    """Index of the last entry; `first_index` - 1 if there is none."""
+
+    snapshot_index: int
+    """Index of the last entry that the snapshot replaces; 0 if there is no snapshot."""
+
+    snapshot_payload_bytes: int
+    """Length of the snapshot's `data`."""
 
 
 @dataclass(slots=True, frozen=True)

@@ -4,7 +4,6 @@ from collections.abc import Sequence
 
 from miniet.raft.errors import (
     RaftInvariantError,
-    SnapshotTemporarilyUnavailableError,
     StorageError,
 )
 from miniet.raft.log_slice import EntryId
@@ -17,9 +16,8 @@ from miniet.raft.sizes import payload_bytes
 
 def maybe_commit(raft: Raft) -> bool:
     """Commit what a quorum has acknowledged; return True if the commit index grew."""
-    conf_state = raft.conf_state
     acknowledged = {node_id: each.match for node_id, each in raft.progress.items()}
-    index = committed_index(conf_state.voters, conf_state.voters_outgoing, acknowledged)
+    index = committed_index(raft.conf_state.voters, acknowledged)
     return raft.log.maybe_commit(EntryId(raft.term, index))
 
 
@@ -83,34 +81,11 @@ def send_append(raft: Raft, to: int, *, even_if_empty: bool = True) -> bool:
 
 def _send_snapshot(raft: Raft, to: int, progress: Progress) -> bool:
     if not progress.recent_active:
-        raft.debug("ignore sending snapshot to %x since it is not recently active", to)
         return False
-    try:
-        snapshot = raft.log.snapshot()
-    except SnapshotTemporarilyUnavailableError:
-        raft.debug(
-            "%x failed to send snapshot to %x because snapshot is temporarily"
-            " unavailable",
-            raft.id,
-            to,
-        )
-        return False
+    snapshot = raft.log.snapshot()
     if snapshot.is_empty:
         raise RaftInvariantError("need non-empty snapshot")
-    raft.debug(
-        "%x [firstindex: %d, commit: %d] sent snapshot[index: %d, term: %d] to %x [%s]",
-        raft.id,
-        raft.log.first_index(),
-        raft.log.committed,
-        snapshot.index,
-        snapshot.term,
-        to,
-        progress,
-    )
     progress.become_snapshot(snapshot.index)
-    raft.debug(
-        "%x paused sending replication messages to %x [%s]", raft.id, to, progress
-    )
     raft.send(Message(MessageType.SNAP, to, snapshot=snapshot))
     return True
 

@@ -33,13 +33,6 @@ def on_append_response(raft: Raft, message: Message, progress: Progress) -> None
         # The follower is in state `SNAPSHOT`, but the leader's log has every entry that
         # it still needs. Resume replication, even if the follower caught up from a
         # different snapshot than the pending one.
-        raft.debug(
-            "%x recovered from needing snapshot, resumed sending replication messages"
-            " to %x [%s]",
-            raft.id,
-            sender,
-            progress,
-        )
         progress.become_probe()
         progress.become_replicate()
     if maybe_commit(raft):
@@ -53,9 +46,6 @@ def on_append_response(raft: Raft, message: Message, progress: Progress) -> None
     while send_append(raft, sender, even_if_empty=False):
         pass
     if sender == raft.transferee and progress.match == raft.log.last_index():
-        raft.info(
-            "%x sent MsgTimeoutNow to %x after received MsgAppResp", raft.id, sender
-        )
         raft.send(Message(MessageType.TIMEOUT_NOW, sender))
 
 
@@ -66,22 +56,10 @@ def _go_back(raft: Raft, message: Message, progress: Progress) -> None:
     entry. The leader skips all entries of later terms, which the follower cannot have.
     So the search needs about one message per term, not per entry.
     """
-    raft.debug(
-        "%x received MsgAppResp(rejected, hint: (index %d, term %d)) from %x"
-        " for index %d",
-        raft.id,
-        message.reject_hint,
-        message.log_term,
-        message.sender,
-        message.index,
-    )
     hint = message.reject_hint
     if message.log_term > 0:
         hint = raft.log.find_conflict_by_term(hint, message.log_term).index
     if progress.maybe_decrease(message.index, hint):
-        raft.debug(
-            "%x decreased progress of %x to [%s]", raft.id, message.sender, progress
-        )
         if progress.state == _REPLICATE:
             progress.become_probe()
         send_append(raft, message.sender)
@@ -107,13 +85,6 @@ def on_snapshot_status(raft: Raft, message: Message, progress: Progress) -> None
     if message.reject:
         progress.pending_snapshot = 0
     progress.become_probe()
-    raft.debug(
-        "%x snapshot %s, resumed sending replication messages to %x [%s]",
-        raft.id,
-        "failed" if message.reject else "succeeded",
-        message.sender,
-        progress,
-    )
     # If the snapshot arrived, wait for the follower's response to it. Otherwise wait
     # for the next heartbeat response.
     progress.is_stalled = True
@@ -123,56 +94,20 @@ def on_unreachable(raft: Raft, message: Message, progress: Progress) -> None:
     """Fall back to `PROBE`, because messages to the follower were probably lost."""
     if progress.state == _REPLICATE:
         progress.become_probe()
-    raft.debug(
-        "%x failed to send message to %x because it is unreachable [%s]",
-        raft.id,
-        message.sender,
-        progress,
-    )
 
 
 def on_transfer_leader(raft: Raft, message: Message, progress: Progress) -> None:
     """Transfer leadership to the sender as soon as its log has caught up."""
     target = message.sender
-    if progress.is_learner:
-        raft.debug("%x is learner. Ignored transferring leadership", raft.id)
+    if progress.is_learner or target == raft.transferee:
         return
-    if raft.transferee != NO_NODE:
-        if raft.transferee == target:
-            raft.info(
-                "%x [term %d] transfer leadership to %x is in progress, ignores"
-                " request to same node %x",
-                raft.id,
-                raft.term,
-                target,
-                target,
-            )
-            return
-        previous, raft.transferee = raft.transferee, NO_NODE
-        raft.info(
-            "%x [term %d] abort previous transferring leadership to %x",
-            raft.id,
-            raft.term,
-            previous,
-        )
+    raft.transferee = NO_NODE
     if target == raft.id:
-        raft.debug(
-            "%x is already leader. Ignored transferring leadership to self", raft.id
-        )
         return
-    raft.info(
-        "%x [term %d] starts to transfer leadership to %x", raft.id, raft.term, target
-    )
     # The transfer must finish within one election timeout.
     raft.election_elapsed = 0
     raft.transferee = target
     if progress.match == raft.log.last_index():
-        raft.info(
-            "%x sends MsgTimeoutNow to %x immediately as %x already has up-to-date log",
-            raft.id,
-            target,
-            target,
-        )
         raft.send(Message(MessageType.TIMEOUT_NOW, target))
     else:
         send_append(raft, target)

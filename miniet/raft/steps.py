@@ -4,17 +4,13 @@ from collections.abc import Callable
 from typing import Final
 
 from miniet.raft.elections import (
-    check_quorum,
-    hup,
     is_in_lease,
-    on_late_timeout_now,
     on_timeout_now,
     on_vote_request,
     on_vote_response,
     reject_vote,
 )
 from miniet.raft.following import (
-    on_forget_leader,
     on_leader_message,
     on_read_index_response,
 )
@@ -27,20 +23,15 @@ from miniet.raft.messages import (
 )
 from miniet.raft.progress import Progress
 from miniet.raft.proposals import propose
-from miniet.raft.raft import Raft, etcd_name
+from miniet.raft.raft import Raft
 from miniet.raft.read_only import ReadRequest
 from miniet.raft.reads import read_index
-from miniet.raft.replication import broadcast_heartbeat
 from miniet.raft.responses import (
     on_append_response,
     on_heartbeat_response,
     on_snapshot_status,
     on_transfer_leader,
     on_unreachable,
-)
-from miniet.raft.storage_messages import (
-    on_storage_append_response,
-    on_storage_apply_response,
 )
 
 _FROM_LEADER: Final = frozenset(
@@ -67,9 +58,7 @@ def step(raft: Raft, message: Message) -> None:
     answer = LEADER_STEPS.get(message.type)
     if answer is not None and raft.state == StateType.LEADER:
         progress = raft.progress.get(message.sender)
-        if progress is None:
-            raft.debug("%x no progress available for %x", raft.id, message.sender)
-        else:
+        if progress is not None:
             answer(raft, message, progress)
 
 
@@ -81,7 +70,8 @@ def _heeds(raft: Raft, message: Message) -> bool:
     """
     kind = message.type
     if message.term < raft.term:
-        return _heeds_lower_term(raft, message)
+        _respond_to_lower_term(raft, message)
+        return False
     if kind in _VOTE_REQUESTS and is_in_lease(raft, message):
         return False
     if kind == MessageType.PRE_VOTE or (
@@ -89,23 +79,13 @@ def _heeds(raft: Raft, message: Message) -> bool:
     ):
         # A pre-vote request or grant carries a future term, so do not adopt that term.
         return True
-    raft.info(
-        "%x [term: %d] received a %s message with higher term from %x [term: %d]",
-        raft.id,
-        raft.term,
-        etcd_name(kind),
-        message.sender,
-        message.term,
-    )
     lead = message.sender if kind in _FROM_LEADER else NO_NODE
     raft.become_follower(message.term, lead)
     return True
 
 
-def _heeds_lower_term(raft: Raft, message: Message) -> bool:
+def _respond_to_lower_term(raft: Raft, message: Message) -> None:
     kind = message.type
-    if kind == MessageType.STORAGE_APPEND_RESP:
-        return True
     config = raft.config
     if (config.check_quorum or config.pre_vote) and kind in (
         MessageType.HEARTBEAT,
@@ -120,28 +100,6 @@ def _heeds_lower_term(raft: Raft, message: Message) -> bool:
         # Reject the pre-vote explicitly, so that the sender learns the higher term.
         # Otherwise two nodes with different terms could wait forever.
         reject_vote(raft, message)
-    else:
-        raft.info(
-            "%x [term: %d] ignored a %s message with lower term from %x [term: %d]",
-            raft.id,
-            raft.term,
-            etcd_name(kind),
-            message.sender,
-            message.term,
-        )
-    return False
-
-
-def _hup(raft: Raft, message: Message) -> None:
-    hup(raft)
-
-
-def _beat(raft: Raft, message: Message) -> None:
-    broadcast_heartbeat(raft)
-
-
-def _check_quorum(raft: Raft, message: Message) -> None:
-    check_quorum(raft)
 
 
 def _propose(raft: Raft, message: Message) -> None:
@@ -162,9 +120,6 @@ def _read_index(raft: Raft, message: Message) -> None:
 
 def _forward_read_index(raft: Raft, message: Message) -> None:
     if raft.lead == NO_NODE:
-        raft.info(
-            "%x no leader at term %d; dropping index reading msg", raft.id, raft.term
-        )
         return
     raft.send(
         Message(
@@ -175,9 +130,6 @@ def _forward_read_index(raft: Raft, message: Message) -> None:
 
 def _forward_transfer(raft: Raft, message: Message) -> None:
     if raft.lead == NO_NODE:
-        raft.info(
-            "%x no leader at term %d; dropping leader transfer msg", raft.id, raft.term
-        )
         return
     raft.send(Message(MessageType.TRANSFER_LEADER, raft.lead, message.sender))
 
@@ -185,38 +137,29 @@ def _forward_transfer(raft: Raft, message: Message) -> None:
 _Step = Callable[[Raft, Message], None]
 
 _ANY_ROLE: Final[dict[MessageType, _Step]] = {
-    MessageType.HUP: _hup,
     MessageType.PROP: _propose,
     MessageType.VOTE: on_vote_request,
     MessageType.PRE_VOTE: on_vote_request,
-    MessageType.STORAGE_APPEND_RESP: on_storage_append_response,
-    MessageType.STORAGE_APPLY_RESP: on_storage_apply_response,
 }
-_CANDIDATES: Final[dict[MessageType, _Step]] = {
+_NOT_LEADER: Final[dict[MessageType, _Step]] = {
     MessageType.APP: on_leader_message,
     MessageType.HEARTBEAT: on_leader_message,
     MessageType.SNAP: on_leader_message,
-    MessageType.TIMEOUT_NOW: on_late_timeout_now,
 }
 _BY_ROLE: Final[dict[StateType, dict[MessageType, _Step]]] = {
     StateType.FOLLOWER: {
-        MessageType.APP: on_leader_message,
-        MessageType.HEARTBEAT: on_leader_message,
-        MessageType.SNAP: on_leader_message,
+        **_NOT_LEADER,
         MessageType.TIMEOUT_NOW: on_timeout_now,
         MessageType.TRANSFER_LEADER: _forward_transfer,
         MessageType.READ_INDEX: _forward_read_index,
         MessageType.READ_INDEX_RESP: on_read_index_response,
-        MessageType.FORGET_LEADER: on_forget_leader,
     },
     StateType.PRE_CANDIDATE: {
-        **_CANDIDATES,
+        **_NOT_LEADER,
         MessageType.PRE_VOTE_RESP: on_vote_response,
     },
-    StateType.CANDIDATE: {**_CANDIDATES, MessageType.VOTE_RESP: on_vote_response},
+    StateType.CANDIDATE: {**_NOT_LEADER, MessageType.VOTE_RESP: on_vote_response},
     StateType.LEADER: {
-        MessageType.BEAT: _beat,
-        MessageType.CHECK_QUORUM: _check_quorum,
         MessageType.READ_INDEX: _read_index,
     },
 }

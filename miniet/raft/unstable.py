@@ -5,7 +5,6 @@ from collections.abc import Sequence
 from miniet.raft.errors import RaftInvariantError
 from miniet.raft.log_slice import EntryId
 from miniet.raft.messages import Entry, Snapshot
-from miniet.raft.ports import Logger, LogLevel
 from miniet.raft.sizes import payload_bytes
 
 
@@ -21,7 +20,6 @@ class Unstable:
     """
 
     __slots__ = (
-        "_logger",
         "entries",
         "offset",
         "offset_in_progress",
@@ -30,8 +28,7 @@ class Unstable:
         "snapshot_in_progress",
     )
 
-    def __init__(self, offset: int, logger: Logger | None = None) -> None:
-        self._logger = logger
+    def __init__(self, offset: int) -> None:
         self.entries: list[Entry] = []
         # Log index of entries[0], or of the next entry if there is none.
         self.offset = offset
@@ -93,26 +90,7 @@ class Unstable:
         Does nothing if `last` is not among the entries. That happens if they were
         replaced after a Ready had handed them out to be written.
         """
-        term = self.maybe_term(last.index)
-        if term is None:
-            self._info(
-                "entry at index %d missing from unstable log; ignoring", last.index
-            )
-            return
-        if last.index < self.offset:
-            self._info(
-                "entry at index %d matched unstable snapshot; ignoring", last.index
-            )
-            return
-        if term != last.term:
-            self._info(
-                "entry at (index,term)=(%d,%d) mismatched with"
-                " entry at (%d,%d) in unstable log; ignoring",
-                last.index,
-                last.term,
-                last.index,
-                term,
-            )
+        if last.index < self.offset or self.maybe_term(last.index) != last.term:
             return
         count = last.index + 1 - self.offset
         self.payload_bytes -= payload_bytes(self.entries[:count])
@@ -146,11 +124,9 @@ class Unstable:
             self.payload_bytes += payload_bytes(entries)
             return
         if first <= self.offset:
-            self._info("replace the unstable entries from index %d", first)
             self.entries = list(entries)
             self.offset = self.offset_in_progress = first
         else:
-            self._info("truncate the unstable entries before index %d", first)
             self.entries = [*self.slice(self.offset, first), *entries]
             self.offset_in_progress = min(self.offset_in_progress, first)
         self.payload_bytes = payload_bytes(self.entries)
@@ -169,7 +145,3 @@ class Unstable:
                 f"unstable.slice[{lo},{hi}) out of bound [{self.offset},{end}]"
             )
         return self.entries[lo - self.offset : hi - self.offset]
-
-    def _info(self, template: str, *args: object) -> None:
-        if self._logger is not None:
-            self._logger.log(LogLevel.INFO, template, *args)

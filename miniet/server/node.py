@@ -30,6 +30,7 @@ from miniet.server.member.takeover import check_directory
 from miniet.server.member.tracing import TracingSwitch, read_memory
 from miniet.server.rpc.admission import admit
 from miniet.server.rpc.calls import MethodCalls, calls_by_path
+from miniet.server.rpc.local_calls import LocalClient
 from miniet.server.rpc.method import Method
 from miniet.server.rpc.recorders import CallMetrics, Durations
 from miniet.server.rpc.statistics import ServerStatistics
@@ -37,10 +38,11 @@ from miniet.server.rpc.workers import in_thread
 from miniet.server.services.auth import AuthService
 from miniet.server.services.callers import Callers
 from miniet.server.services.cluster import ClusterService
-from miniet.server.services.concurrency import concurrency_methods
+from miniet.server.services.election import ElectionService
 from miniet.server.services.health import HealthService
 from miniet.server.services.kv import KvService
 from miniet.server.services.lease import LeaseService
+from miniet.server.services.lock import LockService
 from miniet.server.services.maintenance import MaintenanceService
 from miniet.server.services.memory import MemoryService
 from miniet.server.services.range_stream import RangeStreamService
@@ -51,7 +53,7 @@ from miniet.server.transport.clients import Clients
 from miniet.server.transport.listening import Listening, listen
 from miniet.server.transport.own_certificate import with_own_certificate
 from miniet.server.transport.port import Port
-from miniet.server.transport.tls import Tls, tls_of
+from miniet.server.transport.tls import tls_of
 from miniet.server.transport.wire_server import WireServer
 
 try:
@@ -325,7 +327,7 @@ class MemberServer:
         if config.makes_certificate:
             config = with_own_certificate(config, self._certificate_directory())
         tls = tls_of(config)
-        self._grpc = self._wire_server(tls)
+        self._grpc = WireServer(config, self._call_metrics, tls)
         self._to_stop.push_async_callback(self._grpc.stop, _STOP_GRACE_S)
         listening = listening or listen(self._listen_client_urls)
         self._grpc.take(listening)
@@ -353,9 +355,7 @@ class MemberServer:
         )
         if self._cluster_port is not None:
             admit(self._calls, self._driver.engine)
-        await self._grpc.start(
-            self._calls, partial(self._serve_http, only_status=False)
-        )
+        self._grpc.serve(self._calls, partial(self._serve_http, only_status=False))
         metrics.start(partial(self._serve_http, only_status=True))
         self._baseline = self._baseline or self._read_baseline()
         self.client_urls = self._listen_client_urls
@@ -384,19 +384,6 @@ class MemberServer:
             # that members that join later receive that data in a snapshot.
             await self._driver.wait_idle()
             self._member.engine.truncate_log()
-
-    def _wire_server(self, tls: Tls | None) -> WireServer:
-        config = self.config
-        interval_s, timeout_s = config.keepalive_s
-        return WireServer(
-            self._call_metrics,
-            tls=tls,
-            receive_bytes_max=config.receive_bytes_max,
-            max_concurrent_streams=config.max_concurrent_streams,
-            keepalive_min_time_s=config.ping_interval_min_s,
-            keepalive_interval_s=interval_s,
-            keepalive_timeout_s=timeout_s,
-        )
 
     async def _start_member(self, joined: "Joined | None", *, is_new: bool) -> None:
         if not is_new or self._seed is not None:
@@ -496,9 +483,7 @@ class MemberServer:
                 self._driver,
                 self._switch,
                 self._baseline,
-                path=self._member.backend.path,
                 count_connections=lambda: clients.count,
-                is_durable=self._member.temporary_directory is None,
             )
         return self._memory
 
@@ -558,4 +543,8 @@ class MemberServer:
                 self._memory_reader, self.inspect, Callers(driver.engine)
             ).methods(),
         ]
-        return [*methods, *concurrency_methods(methods)]
+        # Locks and elections are built on the other services.
+        client = LocalClient(methods)
+        methods += LockService(client).methods()
+        methods += ElectionService(client).methods()
+        return methods

@@ -40,7 +40,6 @@ class Web:
             member,
             driver,
             durations,
-            member.call_metrics,
             memory,
             extensive=config.metrics == "extensive",
             gates=config.gates,

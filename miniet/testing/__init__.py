@@ -27,17 +27,14 @@ api                         request and response types
     search, saved               `miniet check compaction` and its JSON
 """
 
-from importlib import import_module
-from typing import TYPE_CHECKING, Any
-
 from miniet.common.lazy import listed_names
 
-if TYPE_CHECKING:
-    from miniet.testing.caches import check_cache
-    from miniet.testing.checking import check_history
-    from miniet.testing.model import Model
-    from miniet.testing.outages import cannot_resume, compacted_before_watch
-    from miniet.testing.strategies import histories
+# Imported on first use: the model needs neither Hypothesis nor gRPC.
+lazy from miniet.testing.caches import check_cache
+lazy from miniet.testing.checking import check_history
+lazy from miniet.testing.model import Model
+lazy from miniet.testing.outages import cannot_resume, compacted_before_watch
+lazy from miniet.testing.strategies import histories
 
 __all__ = [
     "Model",
@@ -48,22 +45,6 @@ __all__ = [
     "histories",
 ]
 
-_MODULES = {
-    "Model": "model",
-    "cannot_resume": "outages",
-    "check_cache": "caches",
-    "check_history": "checking",
-    "compacted_before_watch": "outages",
-    "histories": "strategies",
-}
-
-
-def __getattr__(name: str) -> Any:
-    """Import on first use: the model needs neither Hypothesis nor gRPC."""
-    if name not in _MODULES:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(import_module(f"{__name__}.{_MODULES[name]}"), name)
-
 
 def __dir__() -> list[str]:
-    return listed_names(globals(), _MODULES)
+    return listed_names(globals(), __all__)

@@ -41,12 +41,8 @@ before the snapshot; etcd first reads all segments to choose the snapshot.
 from miniet.wal.contents import WalContents, WalSnapshot, read_log, valid_snapshots
 from miniet.wal.errors import (
     SnapshotDamagedError,
-    SnapshotNotFoundError,
     TornWriteError,
     WalDamagedError,
-    WalExistsError,
-    WalFailedError,
-    WalLockedError,
     WalMissingError,
 )
 from miniet.wal.purge import purge
@@ -57,14 +53,10 @@ from miniet.wal.wal import Wal, WalStatistics
 __all__ = [
     "SnapshotDamagedError",
     "SnapshotFiles",
-    "SnapshotNotFoundError",
     "TornWriteError",
     "Wal",
     "WalContents",
     "WalDamagedError",
-    "WalExistsError",
-    "WalFailedError",
-    "WalLockedError",
     "WalMissingError",
     "WalSnapshot",
     "WalStatistics",

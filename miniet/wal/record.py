@@ -12,7 +12,6 @@ is detected as reliably as damage to the data.
 Source: etcd v3.4.9 wal/encoder.go, wal/decoder.go, wal/walpb/record.proto.
 """
 
-from collections.abc import Iterator
 from enum import IntEnum
 from typing import Final
 
@@ -117,17 +116,6 @@ def parse(body: bytes, size: int) -> tuple[int, int, memoryview | None]:
     if body[size:] != _PADDING[len(body) - size]:
         raise ValueError("a WAL record has nonzero padding")
     return kind, crc, None if data_size is None else memoryview(body)[start:end]
-
-
-def records(framed: bytes) -> Iterator[tuple[int, memoryview]]:
-    """Yield (type, data) of each record that `frame` has made."""
-    start = 0
-    while start < len(framed):
-        body = start + LENGTH_BYTES
-        size, padding = split_length(int.from_bytes(framed[start:body], "little"))
-        start = body + size + padding
-        kind, _, data = parse(framed[body:start], size)
-        yield kind, memoryview(b"") if data is None else data
 
 
 def intact_size(body: bytes, running_crc: int) -> int | None:

@@ -11,13 +11,10 @@ from pathlib import Path
 from typing import Final
 
 from miniet.clock import monotonic
-from miniet.common.checksum import crc32c
 from miniet.common.directories import DIRECTORY_MODE, make_directory, sync_directory
 from miniet.common.system import sync_data
 from miniet.errors import InvariantError
 from miniet.raft.codec import (
-    decode_entry,
-    decode_hard_state,
     encode_hard_state,
 )
 from miniet.raft.messages import ConfState, Entry, HardState
@@ -26,7 +23,6 @@ from miniet.wal.contents import (
     WalContents,
     WalSnapshot,
     check_entry_form,
-    decode_wal_snapshot,
     encode_wal_snapshot,
     gather,
 )
@@ -35,7 +31,6 @@ from miniet.wal.pending import PendingRecords
 from miniet.wal.reader import RecordReader
 from miniet.wal.record import (
     RecordType,
-    records,
 )
 from miniet.wal.segment import (
     SegmentFile,
@@ -460,37 +455,3 @@ class Wal:
     def _release_files(self) -> None:
         for segment in self._segments:
             segment.close()
-
-    def _check(self) -> None:
-        """Read the segments and pending records again, and compare the counts."""
-        reader = RecordReader([segment.path for segment in self._segments])
-        on_disk = list(reader)
-        self._expect("tail offset", self._offset, reader.offset)
-        pending = b"".join(self._pending.chunks())
-        self._expect("pending bytes", self._pending.size_bytes, len(pending))
-        crc, state = reader.crc, HardState()
-        last_entry = last_index = max(self._segments[0].name.first_index - 1, 0)
-        added = list(records(pending))
-        for kind, data in on_disk + added:
-            if kind == RecordType.ENTRY:
-                last_entry = last_index = decode_entry(data).index
-            elif kind == RecordType.SNAPSHOT:
-                last_index = max(last_index, decode_wal_snapshot(data).index)
-            elif kind == RecordType.STATE:
-                state = decode_hard_state(data)
-        for _, data in added:
-            crc = crc32c(data, crc)
-        self._expect("running CRC", self._pending.crc, crc)
-        if not self._is_commit_held_back:
-            self._expect("hard state", self._hard_state, state)
-        # `_last_index` may equal either the last entry's index or the highest index
-        # including snapshots. The two differ if the log was opened at an earlier
-        # snapshot, and also has a snapshot record beyond its last entry.
-        if self._last_index != last_entry:
-            self._expect("last index", self._last_index, last_index)
-
-    def _expect(self, what: str, kept: object, found: object) -> None:
-        if kept != found:
-            raise InvariantError(
-                f"the WAL's {what} is {kept} in memory, but {found} in its records"
-            )

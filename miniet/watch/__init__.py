@@ -52,35 +52,17 @@ Differences from etcd
   received; etcd 3.4.9 starts again at their start revision.
 """
 
-from miniet.watch.errors import WatcherStateError, WatchStreamClosedError
-from miniet.watch.event_batch import EventBatch, WatchEvent
-from miniet.watch.messages import (
-    STREAM_WATCH_ID,
-    CancelReason,
-    WatchCreate,
-    WatchResponse,
-)
+from miniet.watch.event_batch import EventBatch
+from miniet.watch.messages import WatchCreate, WatchResponse
 from miniet.watch.statistics import WatchStatistics
 from miniet.watch.watch_stream import WatchStream
 from miniet.watch.watchable_store import WatchableStore
-from miniet.watch.watcher import TRANSITIONS, Watcher, WatcherChange, WatcherState
-from miniet.watch.watcher_group import WatcherGroup
 
 __all__ = [
-    "STREAM_WATCH_ID",
-    "TRANSITIONS",
-    "CancelReason",
     "EventBatch",
     "WatchCreate",
-    "WatchEvent",
     "WatchResponse",
     "WatchStatistics",
     "WatchStream",
-    "WatchStreamClosedError",
     "WatchableStore",
-    "Watcher",
-    "WatcherChange",
-    "WatcherGroup",
-    "WatcherState",
-    "WatcherStateError",
 ]

@@ -14,8 +14,6 @@ class WatcherStateError(InvariantError):
         super().__init__(
             f'a watcher in state "{state}" does not allow the transition "{change}"'
         )
-        self.state = state
-        self.change = change
 
 
 class WatchStreamClosedError(InvariantError):

@@ -198,29 +198,16 @@ class WatchStream:
         waits = self._release.progress_waits_for_start
         return watcher.has_all(self._host.current_revision if waits else _UNBOUNDED)
 
-    def take(
-        self,
-        limit: int,
-        bytes_max: int = _UNBOUNDED,
-        events_max: int = _UNBOUNDED,
-    ) -> list[WatchResponse]:
+    def take(self, limit: int) -> list[WatchResponse]:
         """Remove and return the oldest responses; send them in this order.
 
         Args:
             limit: maximum number of responses to return; all fragments of a response
                 count as one.
-            bytes_max: maximum total size of the events; the last response may exceed
-                it.
-            events_max: stop before a response with more events; see `take_steps`.
         """
         responses: list[WatchResponse] = []
-        while limit > 0 and bytes_max > 0 and self._outbox:
-            queued = next(iter(self._outbox))
-            if isinstance(queued, tuple) and len(queued[2]) > events_max:
-                break
-            for response in finish(self.take_steps()):
-                responses.append(response)
-                bytes_max -= sum(map(len, response.events))
+        while limit > 0 and self._outbox:
+            responses += finish(self.take_steps())
             limit -= 1
         return responses
 

@@ -52,12 +52,10 @@ Source: RFC 9113 (HTTP/2), RFC 7541 (HPACK), gRPC over HTTP/2 (PROTOCOL-HTTP2.md
 grpc/grpc); ping policy and texts of google.golang.org/grpc v1.29, etcd 3.4's.
 """
 
-from miniet.wire.connection import PREFACE, Connection
-from miniet.wire.errors import ErrorCode
+from miniet.wire.connection import Connection
 from miniet.wire.events import (
     CallAborted,
     CallStarted,
-    ConnectionEnded,
     Event,
     MessageReceived,
     RequestEnded,
@@ -65,12 +63,9 @@ from miniet.wire.events import (
 from miniet.wire.limits import Limits
 
 __all__ = [
-    "PREFACE",
     "CallAborted",
     "CallStarted",
     "Connection",
-    "ConnectionEnded",
-    "ErrorCode",
     "Event",
     "Limits",
     "MessageReceived",

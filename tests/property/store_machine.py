@@ -29,7 +29,8 @@ from miniet.engine.lease_store import BackendLeaseStore
 from miniet.engine.results import DeleteRangeResult, PutResult, TxnResult
 from miniet.errors import DataError
 from miniet.lease import Lessor
-from miniet.mvcc import EventType, Store, StorePoisonedError
+from miniet.mvcc import EventType, Store
+from miniet.mvcc.errors import StorePoisonedError
 from miniet.testing.api import DeleteRange, Put, Range, Txn
 from miniet.testing.model import Model
 from tests.property.engine_target import check_retained

@@ -4,6 +4,7 @@ import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
+from miniet.common.steps import finish
 from miniet.errors import InvariantError
 from miniet.mvcc import KeyIndex, TreeIndex
 from miniet.mvcc.key_index import Found
@@ -239,7 +240,9 @@ class TreeIndexMachine(RuleBasedStateMachine):
     @invariant()
     def every_reader_and_every_keep_is_right(self) -> None:
         for at in range(self.compacted, self.model.revision + 2):
-            assert parsed(self.index.keep(at)) == spared(self.model.pairs(at))
+            assert parsed(finish(self.index.keep_steps(at))) == spared(
+                self.model.pairs(at)
+            )
             for key, end in RANGES:
                 pairs = self.model.pairs(at, key, end)
                 alive = list(self.index.alive(key, end, at))

@@ -13,6 +13,7 @@ from miniet.raft.messages import Entry, HardState
 from miniet.wal import TornWriteError, Wal, WalContents, WalSnapshot, repair
 from tests.property.machines import effort
 from tests.support.crash_files import Disk, PowerFailure
+from tests.support.invariants import check_invariants
 from tests.unit.wal.logs import METADATA, NODE, entries
 
 SEGMENT_BYTES = 2048
@@ -90,7 +91,7 @@ class WalMachine(RuleBasedStateMachine):
         except TornWriteError:
             assert repair(directory) is not None
             self.wal, contents = self.opened(directory)
-        self.wal._check()
+        check_invariants(self.wal)
         self.take(contents)
 
     def opened(self, directory: Path) -> tuple[Wal, WalContents]:

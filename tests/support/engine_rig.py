@@ -140,7 +140,8 @@ class EngineRig:
         self.log.write(ready)
         if ready.snapshot is not None:
             self.backend.replace(self.databases.pop(ready.snapshot.index))
-            self.engine.install(ready.snapshot)
+            self.engine.begin_install(ready.snapshot)
+            self.engine.finish_apply()
         self.engine.apply(ready)
         if not leads:
             self.outbox += ready.messages
@@ -262,8 +263,8 @@ class EngineRig:
         alarms = [(_encode(alarm), b"") for alarm in engine.alarms.matching(0)]
         assert _pairs(batch_tx.range(ALARM_BUCKET, b"")) == sorted(alarms)
         statistics = engine.statistics()
-        assert statistics.snapshot_index <= statistics.applied_index
-        assert statistics.applied_index <= engine.committed_index
+        assert statistics.snapshot_index <= engine.applied_index
+        assert engine.applied_index <= engine.committed_index
 
 
 def _pairs(walk: Any) -> list[tuple[bytes, bytes]]:

@@ -6,13 +6,8 @@ from typing import Any
 from miniet.engine.errors import KeyNotFoundError
 from miniet.engine.results import DeleteRangeResult, PutResult, TxnResult
 from miniet.errors import RequestError
-from miniet.lease import (
-    LeaseExistsError,
-    LeaseExpiredError,
-    LeaseNotFoundError,
-    LeaseTtlTooLargeError,
-    NotPrimaryError,
-)
+from miniet.lease import LeaseExpiredError, LeaseNotFoundError, NotPrimaryError
+from miniet.lease.errors import LeaseExistsError, LeaseTtlTooLargeError
 from miniet.mvcc import (
     CompactedError,
     FutureRevisionError,

@@ -13,9 +13,8 @@ from zlib import crc32
 
 from miniet.errors import RequestError
 from miniet.raft import (
-    ConfChangeTransition,
+    ConfChange,
     ConfChangeType,
-    ConfChangeV2,
     ConfState,
     Entry,
     EntryType,
@@ -23,14 +22,13 @@ from miniet.raft import (
     MemoryStorage,
     Message,
     MessageType,
-    NodeChange,
     RaftConfig,
     RawNode,
     Ready,
     Snapshot,
     StateType,
+    decode_conf_change,
 )
-from miniet.raft.codec import decode_change
 from tests.support.invariants import check_invariants
 
 
@@ -173,7 +171,9 @@ class Node:
         for entry in ready.committed_entries:
             assert entry.index == self.applied_index + 1
             if entry.type != EntryType.NORMAL:
-                self.conf_state = self.raw.apply_conf_change(decode_change(entry))
+                self.conf_state = self.raw.apply_conf_change(
+                    decode_conf_change(entry.data)
+                )
             self.applied_index = entry.index
             self.state = crc32(entry.data, self.state)
             self._note_applied(entry.term)
@@ -320,14 +320,8 @@ class Cluster:
         self._cut = sent | {(other, own) for other in self.nodes if 2 in ways}
 
     def _change_members(self, node: Node) -> None:
-        """Propose a random membership change that keeps node 1 a voter.
-
-        In a joint configuration, propose to leave that configuration instead.
-        """
+        """Propose a random membership change that keeps node 1 a voter."""
         if not node.leads:
-            return
-        if node.conf_state.is_joint:
-            node.raw.propose_conf_change(ConfChangeV2())
             return
         kinds = [
             ConfChangeType.ADD_NODE,
@@ -335,11 +329,8 @@ class Cluster:
             ConfChangeType.ADD_LEARNER_NODE,
             ConfChangeType.REMOVE_NODE,
         ]
-        others = self._rng.sample(range(2, len(self.nodes) + 1), k=2)
-        changes = [NodeChange(self._rng.choice(kinds), each) for each in others]
-        count = self._rng.randrange(1, 3)
-        transition = self._rng.choice(list(ConfChangeTransition))
-        node.raw.propose_conf_change(ConfChangeV2(tuple(changes[:count]), transition))
+        other = self._rng.randrange(2, len(self.nodes) + 1)
+        node.raw.propose_conf_change(ConfChange(0, self._rng.choice(kinds), other))
 
     def _rush(self, node: Node) -> None:
         """Make two random nodes campaign at the same time."""
@@ -359,7 +350,7 @@ class Cluster:
         self._crashes = {}
         for _ in range(300):
             newest = max(self.nodes.values(), key=lambda node: node.applied_index)
-            members = {*newest.conf_state.all_voters, *newest.conf_state.learners}
+            members = {*newest.conf_state.voters, *newest.conf_state.learners}
             for node_id, node in self.nodes.items():
                 if node_id in members:
                     self._do(node, lambda node: node.raw.tick())
@@ -387,6 +378,6 @@ class Cluster:
         self._do(leader, self._propose)
         self._settle()
         state: ConfState = leader.conf_state
-        members = [self.nodes[each] for each in (*state.all_voters, *state.learners)]
+        members = [self.nodes[each] for each in (*state.voters, *state.learners)]
         last = leader.raw._raft.log.last_index()
         return leader.leads and all(node.applied_index == last for node in members)

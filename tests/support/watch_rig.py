@@ -10,13 +10,8 @@ from miniet.mvcc import EventType, KeyValue, Store
 from miniet.releases import Release
 from miniet.testing.api import DeleteRange, Put, Txn, Watch
 from miniet.testing.model import Model
-from miniet.watch import (
-    STREAM_WATCH_ID,
-    WatchableStore,
-    WatchCreate,
-    WatchResponse,
-    WatchStream,
-)
+from miniet.watch import WatchableStore, WatchCreate, WatchResponse, WatchStream
+from miniet.watch.messages import STREAM_WATCH_ID
 from tests.support.invariants import check_invariants
 from tests.support.settling import settle
 from tests.support.stores import ETCD_3_4, new_store

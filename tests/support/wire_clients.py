@@ -9,7 +9,8 @@ import h2.connection
 import h2.events
 import hpack
 
-from miniet.wire import PREFACE, Connection, Event, Limits
+from miniet.wire import Connection, Event, Limits
+from miniet.wire.connection import PREFACE
 from tests.support.http2 import (
     DATA,
     END_HEADERS,

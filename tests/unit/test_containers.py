@@ -7,7 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from miniet.backend import Backend, BackendClosedError
+from miniet.backend import Backend
+from miniet.backend.errors import BackendClosedError
 from miniet.clock import ManualClock
 from miniet.common.compiled import is_compiled
 from miniet.lease import Lessor

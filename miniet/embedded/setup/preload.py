@@ -15,7 +15,8 @@ from types import ModuleType
 from miniet.common.system import has_fake_files
 
 _HTTP_MODULES = (
-    "miniet.server.http.metrics_page",
+    "miniet.server.http.memory_metrics",
+    "miniet.server.http.metrics",
     "miniet.server.transport.websocket",
     "miniet.server.web",
 )

@@ -6,7 +6,6 @@
     metrics          etcd's metrics and their text format
     metric_table     the table of metrics: name, kind, field of the statistics, help
     memory_metrics   memory gauges by component, which etcd does not have
-    metrics_page     the `/metrics` page: etcd's metrics and the memory gauges
 
 To add a metric, add a row in `metric_table`. Imports `rpc` and `member`.
 """

@@ -88,16 +88,9 @@ class HealthPages:
             return ""
         if not self._engine.leader_id:
             return "RAFT NO LEADER"
-        timeout_s = self._engine.config.request_timeout_s
-        if not self._release.health_has_reason:
-            timeout_s = _OLD_READ_TIMEOUT_S
-        try:
-            await asyncio.wait_for(self._driver.read_point(), timeout_s)
-        except TimeoutError:
-            return "RANGE ERROR:etcdserver: request timed out"
-        except RequestError as error:
-            return f"RANGE ERROR:{text_of(error)}"
-        return ""
+        timeout_s = None if self._release.health_has_reason else _OLD_READ_TIMEOUT_S
+        fault = await self._check_read(timeout_s)
+        return f"RANGE ERROR:{fault}" if fault else ""
 
     # ---- probes
 
@@ -138,8 +131,9 @@ class HealthPages:
         self._engine.store.read()
         return ""
 
-    async def _check_read(self) -> str:
-        timeout_s = self._engine.config.request_timeout_s
+    async def _check_read(self, timeout_s: float | None = None) -> str:
+        if timeout_s is None:
+            timeout_s = self._engine.config.request_timeout_s
         try:
             await asyncio.wait_for(self._driver.read_point(), timeout_s)
         except TimeoutError:

@@ -43,15 +43,12 @@ ITEMS: tuple[tuple[Component, str, str], ...] = (
 class MemoryCollector(Collector):
     """Builds metrics from the gauges that the server read before the scrape."""
 
-    def __init__(self) -> None:
-        self.gauges: MemoryGauges | None = None
-        """None before the first scrape, in which case the page has no memory gauges."""
+    def __init__(self, gauges: MemoryGauges) -> None:
+        self._gauges = gauges
 
     def collect(self) -> Iterator[Metric]:
         """Yield all metrics with their current values."""
-        gauges = self.gauges
-        if gauges is None:
-            return
+        gauges = self._gauges
         counts = gauges.counts
         payload = GaugeMetricFamily(
             "miniet_memory_payload_bytes",

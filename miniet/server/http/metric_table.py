@@ -23,22 +23,12 @@ class MemberStatistics:
     has_leader: bool
     is_leader: bool
     is_learner: bool = False
-    leader_changes_total: int
-    """How often the member saw a new leader; 1 after startup."""
-    proposals_pending_count: int
-    """Proposals that have no result yet."""
-    proposals_failed_total: int
-    "Proposals that were rejected or timed out."
-    slow_applies_total: int
-    """Entries that took longer to apply than the warning limit."""
     health_successes_total: int
     """Requests to `/health` that reported a healthy member."""
     health_failures_total: int
     """Requests to `/health` that reported an unhealthy member."""
     compacted_unix_s: float = 0.0
     """When the last compaction ended; 0 if there has been none since startup."""
-    quota_bytes: int
-    "Database size quota in bytes."
     auth_revision: int = 1
     keeps_removed_metrics: bool = False
     """Whether to keep exporting etcd 3.4's metrics that the emulated release no longer
@@ -64,6 +54,7 @@ class MetricSources:
     """
 
     member: MemberStatistics
+    engine: Any
     raft: Any
     store: Any
     backend: Any
@@ -84,7 +75,7 @@ ROWS: tuple[tuple[str, str, str, str], ...] = (
     (
         "server_leader_changes_seen_total",
         COUNTER,
-        "member.leader_changes_total",
+        "engine.leader_changes_total",
         "Leader changes seen by this member.",
     ),
     (
@@ -102,19 +93,19 @@ ROWS: tuple[tuple[str, str, str, str], ...] = (
     (
         "server_proposals_pending",
         GAUGE,
-        "member.proposals_pending_count",
+        "engine.proposals_pending",
         "Proposals waiting to be applied.",
     ),
     (
         "server_proposals_failed_total",
         COUNTER,
-        "member.proposals_failed_total",
+        "engine.proposals_failed_total",
         "Proposals that were rejected or timed out.",
     ),
     (
         "server_slow_apply_total",
         COUNTER,
-        "member.slow_applies_total",
+        "engine.slow_applies_total",
         "Entries that took longer to apply than the warning threshold.",
     ),
     (
@@ -132,7 +123,7 @@ ROWS: tuple[tuple[str, str, str, str], ...] = (
     (
         "server_quota_backend_bytes",
         GAUGE,
-        "member.quota_bytes",
+        "engine.quota_bytes",
         "Database size quota in bytes.",
     ),
     (

@@ -1,7 +1,7 @@
 """`/metrics`: miniet's statistics under etcd's metric names.
 
 There are no separate counters for metrics. At each scrape the collector reads all
-statistics once, and `metric_table.ROWS` names the field for each metric. Each member
+statistics once, and `metric_table.ROWS` names the field for each metric. Each scrape
 has its own registry, so the metrics of members in one process stay separate.
 
 Some of etcd's metrics are missing, because miniet has nothing that they could measure;
@@ -11,7 +11,7 @@ Cost: a scrape with the 46 methods of the API takes about 15 ms, mostly to forma
 text.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from operator import attrgetter
 from typing import Any
 
@@ -41,7 +41,7 @@ from miniet.server.rpc.recorders import CallMetrics, Durations
 from miniet.server.rpc.rpc_errors import Code
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
-"""Content type of the text that `Metrics.render` returns."""
+"""Content type of the text that `render` returns."""
 
 
 class EtcdCollector(Collector):
@@ -65,10 +65,6 @@ class EtcdCollector(Collector):
         self._durations = durations
         self._call_metrics = call_metrics
         self._extensive = extensive
-
-    def describe(self) -> Iterable[Metric]:
-        """Return nothing, so that the registry does not call `collect` to get names."""
-        return ()
 
     def collect(self) -> Iterator[Metric]:
         """Yield all metrics with their current values."""
@@ -141,19 +137,14 @@ class EtcdCollector(Collector):
         yield requests
 
 
-class Metrics:
-    """The text of `/metrics` for one member."""
-
-    def __init__(self, *collectors: Collector) -> None:
-        self._registry = CollectorRegistry()
-        for collector in collectors:
-            self._registry.register(collector)
-        ProcessCollector(registry=self._registry)
-
-    def render(self) -> bytes:
-        """Return the page as text of type `CONTENT_TYPE`."""
-        lines = generate_latest(self._registry).decode().split("\n")
-        return "\n".join(map(_as_go, lines)).encode()
+def render(*collectors: Collector) -> bytes:
+    """Return these metrics and the process's as text of type `CONTENT_TYPE`."""
+    registry = CollectorRegistry()
+    for collector in collectors:
+        registry.register(collector)
+    ProcessCollector(registry=registry)
+    lines = generate_latest(registry).decode().split("\n")
+    return "\n".join(map(_as_go, lines)).encode()
 
 
 def _scalar(name: str, kind: str, text: str, value: float) -> Metric:

@@ -7,7 +7,6 @@ Two pages of etcd 3.4 are missing: `/debug/vars`, which shows Go's heap, and
 import asyncio
 from collections.abc import Mapping
 from http import HTTPStatus
-from typing import TYPE_CHECKING
 
 from miniet.engine.alarms import alarm_name
 from miniet.engine.requests import AlarmType
@@ -23,12 +22,9 @@ from miniet.server.http.messages import (
 from miniet.server.http.metric_table import MemberStatistics, MetricSources
 from miniet.server.member.bootstrap import BuiltMember
 from miniet.server.member.driver import Driver
-from miniet.server.member.memory import MemoryReader
+from miniet.server.member.memory import MemoryGauges, MemoryReader
 from miniet.server.member.peer_answers import version_document
-from miniet.server.rpc.recorders import CallMetrics, Durations
-
-if TYPE_CHECKING:
-    from miniet.server.http.metrics_page import MetricsPage
+from miniet.server.rpc.recorders import Durations
 
 # Timeout of `/debug/memory`, which is slow on a large server with tracing on.
 # `miniet.memory` has its own, shorter timeout for reading the traced blocks.
@@ -43,12 +39,11 @@ class StatusPages:
         member: BuiltMember,
         driver: Driver,
         durations: Durations,
-        call_metrics: CallMetrics,
         memory: MemoryReader,
         *,
         extensive: bool,
         gates: Mapping[str, bool],
-        keeps_removed_metrics: bool = False,
+        keeps_removed_metrics: bool,
     ) -> None:
         """Create the pages, with the health check counters at zero.
 
@@ -60,7 +55,6 @@ class StatusPages:
         self._engine = member.engine
         self._release = member.engine.config.release
         self._durations = durations
-        self._call_metrics = call_metrics
         self._memory = memory
         self._extensive = extensive
         self._keeps_removed_metrics = keeps_removed_metrics
@@ -73,7 +67,6 @@ class StatusPages:
             *((f"All{stage.title()}", stage, False) for stage in sorted(stages)),
         ]
         self._health = HealthPages(driver)
-        self._metrics: MetricsPage | None = None
         # Run one scrape at a time, so that concurrent scrapes do not block the event
         # loop.
         self._scraping = asyncio.Lock()
@@ -91,23 +84,27 @@ class StatusPages:
         }
 
     async def _scrape(self, request: Request) -> Response:
-        if self._metrics is None:
-            from miniet.server.http import metrics_page
-
-            self._metrics = metrics_page.MetricsPage(
-                self._sources,
-                self._durations,
-                self._call_metrics,
-                extensive=self._extensive,
-            )
         page = self._next_page
         async with self._scraping:
             if not page:
                 # Start a new shared response for scrapes that arrive from now on. The
                 # values read below may be older than those scrapes.
                 self._next_page = []
-                page.append(self._metrics.make(await self._memory.gauges()))
+                page.append(self._metrics_page(await self._memory.gauges()))
             return page[0]
+
+    def _metrics_page(self, gauges: MemoryGauges) -> Response:
+        # Importing `prometheus_client` takes 20 ms, and most servers are never scraped.
+        from miniet.server.http.memory_metrics import MemoryCollector
+        from miniet.server.http.metrics import CONTENT_TYPE, EtcdCollector, render
+
+        etcd = EtcdCollector(
+            self._sources,
+            self._durations,
+            self._member.call_metrics,
+            extensive=self._extensive,
+        )
+        return Response(render(etcd, MemoryCollector(gauges)), CONTENT_TYPE)
 
     async def _capture(self, request: Request) -> Response:
         if self._engine.auth.is_enabled:
@@ -127,7 +124,6 @@ class StatusPages:
 
     def _sources(self) -> MetricSources:
         engine = self._engine
-        statistics = engine.statistics()
         held = self._member.statistics()
         return MetricSources(
             member=MemberStatistics(
@@ -138,13 +134,8 @@ class StatusPages:
                 is_leader=engine.is_leader,
                 is_learner=engine.is_learner,
                 auth_revision=engine.auth.revision,
-                leader_changes_total=statistics.leader_changes_total,
-                proposals_pending_count=statistics.proposals_pending,
-                proposals_failed_total=statistics.proposals_failed_total,
-                slow_applies_total=statistics.slow_applies_total,
                 health_successes_total=self._health.successes_total,
                 health_failures_total=self._health.failures_total,
-                quota_bytes=statistics.quota_bytes,
                 compacted_unix_s=self._durations.compacted_unix_s,
                 feature_gates=self._gates,
                 keeps_removed_metrics=self._keeps_removed_metrics,
@@ -155,6 +146,7 @@ class StatusPages:
                 probe_results=self._health.last_results,
                 probe_results_total=self._health.results_total,
             ),
+            engine=engine.statistics(),
             raft=held.raft,
             store=held.store,
             backend=held.backend,

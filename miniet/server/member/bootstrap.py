@@ -380,7 +380,7 @@ def _check_membership(engine: Engine, log: MemoryStorage, backend: Backend) -> N
 def _was_added(member_id: int, log: MemoryStorage, backend: Backend) -> bool:
     """Return whether the backend has applied the entry that added this member."""
     conf_state = log.snapshot().conf_state
-    if member_id in (*conf_state.all_voters, *conf_state.learners):
+    if member_id in (*conf_state.voters, *conf_state.learners):
         return True
     applied = backend.batch_tx.get(META_BUCKET, CONSISTENT_INDEX_KEY) or b""
     first, end = log.first_index(), int.from_bytes(applied, "big") + 1

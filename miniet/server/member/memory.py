@@ -1,14 +1,12 @@
 """Read this member's memory usage, and turn tracing on or off for clients."""
 
 import asyncio
-import os
 import tracemalloc
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from importlib import import_module
 from itertools import chain
-from typing import Protocol
 
 from miniet.clock import time
 from miniet.common.compiled import CompiledError
@@ -22,6 +20,7 @@ from miniet.memory.process import ProcessMemory, reset_peak
 from miniet.memory.traced import Traced
 from miniet.memory.tracing import TracingError
 from miniet.server.member.allocator import trim
+from miniet.server.member.bootstrap import BuiltMember
 from miniet.server.member.driver import Driver
 from miniet.server.member.tracing import TracingSwitch, read_memory
 from miniet.server.rpc.rpc_errors import CallError, Code
@@ -51,14 +50,6 @@ _FIELDS_SHOWN = frozenset(
         "memory_trace",
     )
 )
-
-
-class Observed(Protocol):
-    """The part of a member that `MemoryReader` needs."""
-
-    def statistics(self) -> ServerStatistics:
-        """Return the member's current statistics; called on the event loop."""
-        ...
 
 
 def flags_in_force(config: Config, *, is_durable: bool) -> dict[str, str]:
@@ -111,29 +102,26 @@ class MemoryReader:
     Args:
         config: the settings of the server.
         baseline: resolves to the process's memory before the first request.
-        path: the backend's file.
         count_connections: returns the number of open client connections.
-        is_durable: False if the server is memory-only.
     """
 
     def __init__(
         self,
         config: Config,
-        member: Observed,
+        member: BuiltMember,
         driver: Driver,
         switch: TracingSwitch,
         baseline: asyncio.Future[ProcessMemory | None],
         *,
-        path: os.PathLike[str],
         count_connections: Callable[[], int],
-        is_durable: bool,
     ) -> None:
         self._release = config.emulate
+        is_durable = member.temporary_directory is None
         self._flags = flags_in_force(config, is_durable=is_durable)
         self._member = member
         self._driver = driver
         self._switch = switch
-        self._path = path
+        self._path = member.backend.path
         self._count_connections = count_connections
         # One capture at a time, because two concurrent forked children would only be
         # slower.

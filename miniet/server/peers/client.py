@@ -10,10 +10,12 @@ import asyncio
 import ssl
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Any, Final, cast
+from typing import Final, cast
 from urllib.parse import urlsplit
 
 import httptools
+
+from miniet.server.rpc.workers import retrieve_error
 
 DIAL_S_MAX: Final = 2.0
 """Timeout for connecting, including the TLS handshake; the same as etcd's default."""
@@ -68,7 +70,7 @@ class Exchange(asyncio.Protocol):
         self.done: asyncio.Future[None] = loop.create_future()
         for future in (self.head, self.done):
             # Retrieve the exception, because asyncio logs any that is never retrieved.
-            future.add_done_callback(_read_error)
+            future.add_done_callback(retrieve_error)
         self._begin = begin
         self._parser = httptools.HttpResponseParser(self)
         self._headers: dict[str, str] = {}
@@ -180,11 +182,6 @@ class Exchange(asyncio.Protocol):
         if not self.done.done():
             self._keeps_alive = self._parser.should_keep_alive()
             self.done.set_result(None)
-
-
-def _read_error(future: asyncio.Future[Any]) -> None:
-    if not future.cancelled():
-        future.exception()
 
 
 async def connect(

@@ -11,7 +11,7 @@ from pathlib import Path
 from tempfile import mkstemp
 from typing import Any, Final
 
-from miniet.peer import SnapshotHead, encode_snapshot_head
+from miniet.peer import SnapshotHead, encode_framed
 from miniet.raft import Message
 from miniet.server.member.ports import SnapshotSource
 from miniet.server.peers.client import AnswerError, connect
@@ -36,7 +36,7 @@ async def send_database(
         OSError: the member is unreachable or rejects the snapshot. Another snapshot may
             be sent later.
     """
-    head = encode_snapshot_head(message)
+    head = encode_framed(message)
     headers = context.identity.request_headers() | {
         "Content-Type": "application/octet-stream",
         "Content-Length": str(len(head) + database.size_bytes),

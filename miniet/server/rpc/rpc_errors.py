@@ -122,7 +122,6 @@ STATUSES: Mapping[type[RequestError], Status] = MappingProxyType(
         engine.CorruptError: _row(Code.DATA_LOSS, "corrupt cluster"),
         # From etcd 3.6 on, the next two have the code FailedPrecondition; see
         # `status_of`.
-        engine.NotCapableError: _row(Code.UNAVAILABLE, "not capable"),
         engine.NotSupportedForLearnerError: _row(
             Code.UNAVAILABLE, "rpc not supported for learner"
         ),
@@ -216,9 +215,6 @@ STATUSES: Mapping[type[RequestError], Status] = MappingProxyType(
 )
 
 
-_ELSEWHERE = (engine.NotCapableError, engine.NotSupportedForLearnerError)
-
-
 def status_of(error: MinietError, release: Release) -> Status:
     """Return the gRPC status with which `release` reports `error`.
 
@@ -227,7 +223,8 @@ def status_of(error: MinietError, release: Release) -> Status:
     """
     if isinstance(error, CallError):
         return error.status
-    if isinstance(error, _ELSEWHERE) and release.refuses_elsewhere_for_good:
+    is_learner = isinstance(error, engine.NotSupportedForLearnerError)
+    if is_learner and release.refuses_elsewhere_for_good:
         return Status(Code.FAILED_PRECONDITION, text_of(error))
     return _row_of(error)
 

@@ -2,6 +2,13 @@
 
 import asyncio
 from collections.abc import Callable
+from typing import Any
+
+
+def retrieve_error(future: asyncio.Future[Any]) -> None:
+    """Stop asyncio from logging an error, such as a shutdown, that nobody awaits."""
+    if not future.cancelled():
+        future.exception()
 
 
 async def in_thread[Result](work: Callable[[], Result]) -> Result:

@@ -2,7 +2,7 @@
 
     kv, watch, lease, cluster, maintenance, auth      etcd's own
     memory                                      miniet's: captures and tracing
-    lock, election, concurrency                 etcd's, built on the other services
+    lock, election                              etcd's, built on the other services
     contest                                     shared by locks and elections
     health                                      gRPC's
     callers                                     authentication and authorization

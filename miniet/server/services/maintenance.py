@@ -2,7 +2,7 @@
 
 import hashlib
 from asyncio import Lock
-from asyncio.tasks import Task, create_task, sleep, wait
+from asyncio.tasks import create_task, sleep, wait
 from collections.abc import Coroutine, Iterator
 from functools import partial
 from itertools import islice
@@ -26,7 +26,7 @@ from miniet.server.member.driver import Driver
 from miniet.server.rpc.method import Call, Method, Stream, Unchecked, streaming, unary
 from miniet.server.rpc.recorders import Durations
 from miniet.server.rpc.rpc_errors import CallError, Code, text_of
-from miniet.server.rpc.workers import in_thread
+from miniet.server.rpc.workers import in_thread, retrieve_error
 from miniet.server.services.service import Service
 
 _BUSY_PAUSE_S = 0.05
@@ -261,15 +261,9 @@ class MaintenanceService(Service):
 async def _detached(work: Coroutine[Any, Any, None]) -> None:
     """Await `work`, which keeps running even if the caller is cancelled."""
     task = create_task(work)
-    task.add_done_callback(_retrieve_error)
+    task.add_done_callback(retrieve_error)
     await wait([task])
     task.result()
-
-
-def _retrieve_error(task: Task[None]) -> None:
-    """Stop asyncio from logging an error, such as a shutdown, that no client awaits."""
-    if not task.cancelled():
-        task.exception()
 
 
 def _snapshot_responses(file: BoltSnapshot, version: str) -> Iterator[bytes]:

@@ -31,11 +31,6 @@ class Listening:
     url: str
     sockets: tuple[socket.socket, ...]
 
-    @property
-    def port(self) -> int:
-        """The port, which is the same for all sockets; 0 for a Unix socket."""
-        return 0 if self.url.startswith("unix") else urlsplit(self.url).port or 0
-
 
 def listen(urls: Iterable[str]) -> list[Listening]:
     """Listen on some URLs; the caller must close the sockets.

@@ -24,6 +24,7 @@ from miniet.wal import (
     repair,
     valid_snapshots,
 )
+from tests.support.invariants import check_invariants
 from tests.unit.wal.logs import METADATA, filler, last_segment, state
 
 START = WalSnapshot()
@@ -162,7 +163,7 @@ def check_start(log: Log, mark: Mark, *, goes_on: bool = True) -> None:
     assert valid_snapshots(log.directory) == valid
     added = Entry(4, mark.entries[-1].index + 1, data=b"added")
     wal.append(HardState(4, 1, commit), [added])
-    wal._check()
+    check_invariants(wal)
     wal.close()
     wal, contents = Wal.open(log.directory, START, sync=False)
     assert contents.entries == [*mark.entries, added]

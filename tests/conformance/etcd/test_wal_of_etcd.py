@@ -16,13 +16,13 @@ from miniet.raft.messages import Entry, EntryType
 from miniet.wal import (
     SnapshotFiles,
     Wal,
-    WalLockedError,
     WalSnapshot,
     read_log,
     repair,
     valid_snapshots,
 )
 from miniet.wal.contents import decode_wal_snapshot, encode_wal_snapshot
+from miniet.wal.errors import WalLockedError
 from miniet.wal.reader import RecordReader
 from miniet.wal.record import RecordType, frame
 from tests.support.real_etcd import ETCD, RealEtcd

@@ -12,31 +12,26 @@ from typing import Any
 from miniet.errors import RequestError
 from miniet.raft import (
     NO_LIMIT,
-    ConfChange,
-    ConfChangeTransition,
-    ConfChangeV2,
     ConfState,
     Entry,
     EntryType,
     HardState,
-    LogLevel,
     MemoryStorage,
     Message,
     MessageType,
     RaftConfig,
     RawNode,
     Snapshot,
-    StorageStatistics,
 )
-from miniet.raft.codec import decode_change, decode_conf_change
-from miniet.raft.elections import state_name
-from miniet.raft.messages import APPEND_THREAD, APPLY_THREAD
+from miniet.raft.codec import decode_conf_change
 from tests.conformance.raft.loading import message_type
 from tests.conformance.raft.wording import (
     entry_text,
     message_text,
     parse_changes,
+    progress_text,
     ready_text,
+    state_name,
 )
 from tests.support.datadriven import Directive
 from tests.support.invariants import check_invariants
@@ -46,15 +41,11 @@ ELECTION_TICKS = 3
 
 
 class Output:
-    """What a directive prints; raft's log lines come here, too."""
+    """What a directive prints."""
 
     def __init__(self) -> None:
         self.lines: list[str] = []
         self.level = 0
-
-    def log(self, level: LogLevel, template: str, *args: object) -> None:
-        if self.level <= level:
-            self.print(f"{level.name} {template % args}")
 
     def print(self, text: str) -> None:
         """Add lines, unless the level silences everything."""
@@ -72,49 +63,15 @@ class Output:
             self.lines[before:] = [f"  {line}" for line in self.lines[before:]]
 
 
-class SnapshottingStorage:
-    """A storage whose snapshot is always the newest state of the state machine."""
-
-    def __init__(self, stored: MemoryStorage, history: list[Snapshot]) -> None:
-        self.stored = stored
-        self.history = history
-
-    def snapshot(self) -> Snapshot:
-        return self.history[-1]
-
-    def initial_state(self) -> tuple[HardState, ConfState]:
-        return self.stored.initial_state()
-
-    def entries(self, lo: int, hi: int, bytes_max: int) -> list[Entry]:
-        return self.stored.entries(lo, hi, bytes_max)
-
-    def term(self, index: int) -> int:
-        return self.stored.term(index)
-
-    def first_index(self) -> int:
-        return self.stored.first_index()
-
-    def last_index(self) -> int:
-        return self.stored.last_index()
-
-    def statistics(self) -> StorageStatistics:
-        return self.stored.statistics()
-
-
 class Node:
-    """A node, its storage, and the work that waits for its storage threads."""
+    """A node and its storage."""
 
-    def __init__(self, config: RaftConfig, start: Snapshot, output: Output) -> None:
+    def __init__(self, config: RaftConfig, start: Snapshot) -> None:
         self.storage = MemoryStorage()
         if start != Snapshot():
             self.storage.apply_snapshot(start)
         self.history = [start]
-        self.is_async = config.async_storage_writes
-        self.raw = RawNode(
-            config, SnapshottingStorage(self.storage, self.history), output
-        )
-        self.append_work: list[Message] = []
-        self.apply_work: list[Message] = []
+        self.raw = RawNode(config, self.storage)
 
     def store(
         self,
@@ -136,13 +93,11 @@ class Node:
             if entry.type == EntryType.CONF_CHANGE:
                 change = decode_conf_change(entry.data)
                 conf_state, data = self.raw.apply_conf_change(change), change.context
-            elif entry.type == EntryType.CONF_CHANGE_V2:
-                change_v2 = decode_change(entry)
-                conf_state = self.raw.apply_conf_change(change_v2)
-                data = change_v2.context
             self.history.append(
                 Snapshot(entry.index, entry.term, conf_state, last.data + data)
             )
+            # The scripts expect raft to send the newest state as its snapshot.
+            self.storage._snapshot = self.history[-1]
 
 
 class Environment:
@@ -200,14 +155,9 @@ class Environment:
                 ready_committed_bytes_max=int(committed_max),
                 inflight_messages_max=int(directive.value("inflight", str(1 << 31))),
                 pre_vote=flag("prevote"),
-                # Lease-based reads need it; no script with them depends on it.
                 check_quorum=flag("checkquorum"),
-                lease_based_reads=directive.value("read-only") == "lease-based",
-                async_storage_writes=flag("async-storage-writes"),
-                validate_conf_changes=not flag("disable-conf-change-validation"),
-                step_down_on_removal=flag("step-down-on-removal"),
             )
-            self.nodes.append(Node(config, start, self.output))
+            self.nodes.append(Node(config, start))
 
     def _log_level(self, directive: Directive) -> None:
         self.output.level = LEVELS.index(directive.words[0].upper())
@@ -224,7 +174,7 @@ class Environment:
     def _raft_state(self, directive: Directive) -> None:
         for node in self.nodes:
             status = node.raw.status()
-            votes = status.id in status.conf_state.all_voters
+            votes = status.id in status.conf_state.voters
             self.output.print(
                 f"{status.id}: {state_name(status.soft_state.state)}"
                 f" ({'Voter' if votes else 'Non-Voter'})"
@@ -232,9 +182,9 @@ class Environment:
             )
 
     def _status(self, directive: Directive) -> None:
-        progress = self._node(directive.words[0]).raw.status().progress
+        progress = self._node(directive.words[0]).raw._raft.progress
         for node_id, each in progress.items():
-            self.output.print(f"{node_id}: {each}")
+            self.output.print(f"{node_id}: {progress_text(each)}")
 
     # Inputs of one node
 
@@ -246,27 +196,12 @@ class Environment:
         self._node(node_id).storage.compact(int(index))
         self._raft_log(directive)
 
-    def _forget_leader(self, directive: Directive) -> None:
-        self._node(directive.words[0]).raw.forget_leader()
-
     def _propose(self, directive: Directive) -> None:
         node_id, data = directive.words
         self._node(node_id).raw.propose(data.encode())
 
     def _propose_conf_change(self, directive: Directive) -> None:
-        changes = parse_changes(directive.input)
-        change: ConfChange | ConfChangeV2
-        if directive.value("v1") == "true":
-            [only] = changes
-            change = ConfChange(0, only.type, only.node_id)
-        else:
-            name = directive.value("transition", "auto")
-            transition = {
-                "auto": ConfChangeTransition.AUTO,
-                "implicit": ConfChangeTransition.JOINT_IMPLICIT,
-                "explicit": ConfChangeTransition.JOINT_EXPLICIT,
-            }[name]
-            change = ConfChangeV2(changes, transition)
+        [change] = parse_changes(directive.input)
         self._node(directive.words[0]).raw.propose_conf_change(change)
 
     def _report_unreachable(self, directive: Directive) -> None:
@@ -318,9 +253,7 @@ class Environment:
         chosen = [
             message
             for message in self.messages
-            if message.to == to
-            and (not kind or message.type == message_type(kind))
-            and not (drop and _is_local(message))
+            if message.to == to and (not kind or message.type == message_type(kind))
         ]
         self.messages = [m for m in self.messages if not any(m is c for c in chosen)]
         for message in chosen:
@@ -345,54 +278,13 @@ class Environment:
     def _process_ready(self, directive: Directive) -> None:
         self._for_each(directive, "handling Ready", self._handle_ready)
 
-    def _process_append_thread(self, directive: Directive) -> None:
-        self._for_each(directive, "processing append thread", self._do_append_work)
-
-    def _process_apply_thread(self, directive: Directive) -> None:
-        self._for_each(directive, "processing apply thread", self._do_apply_work)
-
     def _handle_ready(self, node: Node) -> None:
         ready = node.raw.ready()
         self.output.print(ready_text(ready))
-        if not node.is_async:
-            node.store(ready.hard_state, ready.entries, ready.snapshot)
-            node.apply(ready.committed_entries)
-        queues = {
-            MessageType.STORAGE_APPEND: node.append_work,
-            MessageType.STORAGE_APPLY: node.apply_work,
-        }
-        for message in ready.messages:
-            queues.get(message.type, self.messages).append(message)
-        if not node.is_async:
-            node.raw.advance()
-
-    def _do_append_work(self, node: Node) -> None:
-        if not node.append_work:
-            self.output.print("no append work to perform")
-            return
-        work = node.append_work.pop(0)
-        responses = self._announce(work)
-        state = HardState(work.term, work.vote, work.commit)
-        node.store(state, work.entries, work.snapshot)
-        self._send_responses(responses)
-
-    def _do_apply_work(self, node: Node) -> None:
-        if not node.apply_work:
-            self.output.print("no apply work to perform")
-            return
-        work = node.apply_work.pop(0)
-        responses = self._announce(work)
-        node.apply(work.entries)
-        self._send_responses(responses)
-
-    def _announce(self, work: Message) -> Sequence[Message]:
-        responses, work.responses = work.responses, ()
-        self.output.print(f"Processing:\n{message_text(work)}")
-        return responses
-
-    def _send_responses(self, responses: Sequence[Message]) -> None:
-        self.output.print("\n".join(["Responses:", *map(message_text, responses)]))
-        self.messages += responses
+        node.store(ready.hard_state, ready.entries, ready.snapshot)
+        node.apply(ready.committed_entries)
+        self.messages += ready.messages
+        node.raw.advance()
 
     def _stabilize(self, directive: Directive) -> None:
         level = self.output.level
@@ -417,16 +309,6 @@ class Environment:
                 lambda node_id, _: any(m.to == node_id for m in self.messages),
                 lambda node_id, _: self._deliver(node_id),
             ),
-            (
-                "processing append thread",
-                lambda _, node: node.append_work,
-                lambda _, node: _drain(node.append_work, self._do_append_work, node),
-            ),
-            (
-                "processing apply thread",
-                lambda _, node: node.apply_work,
-                lambda _, node: _drain(node.apply_work, self._do_apply_work, node),
-            ),
         ]
         for what, is_due, action in passes:
             for node_id, node in nodes:
@@ -435,13 +317,3 @@ class Environment:
                     with self.output.section(f"> {node_id} {what}"):
                         action(node_id, node)
         return not is_done
-
-
-def _drain(queue: list[Message], action: Callable[[Node], None], node: Node) -> None:
-    while queue:
-        action(node)
-
-
-def _is_local(message: Message) -> bool:
-    ends = {message.sender, message.to}
-    return len(ends) == 1 or not ends.isdisjoint({APPEND_THREAD, APPLY_THREAD})

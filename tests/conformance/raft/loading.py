@@ -11,15 +11,13 @@ import pytest
 
 from miniet.raft import (
     NO_LIMIT,
-    CompactedError,
     Entry,
     MemoryStorage,
     MessageType,
     RaftInvariantError,
     Snapshot,
-    SnapshotOutOfDateError,
-    UnavailableError,
 )
+from miniet.raft.errors import CompactedError, SnapshotOutOfDateError, UnavailableError
 from miniet.raft.log import RaftLog
 from miniet.raft.log_slice import EntryId
 
@@ -160,10 +158,8 @@ _OPERATIONS: dict[str, Callable[..., object]] = {
     "maybe_commit_last_entry": _maybe_commit_last_entry,
     "applied_to": lambda log, index, size: log.applied_to(index, size),
     "applied_to_committed": lambda log: log.applied_to(log.committed, 0),
-    "accept_applying": lambda log, index, size, allow_unstable: log.accept_applying(
-        index, size, allow_unstable=allow_unstable
-    ),
-    "stable_to": lambda log, pair: log.stable_to(entry_id(pair)),
+    "accept_applying": lambda log, index, size, _: log.accept_applying(index, size),
+    "stable_to": lambda log, pair: log.unstable.stable_to(entry_id(pair)),
     "restore": lambda log, pair: log.restore(Snapshot(pair[0], pair[1])),
     "storage_compact": _storage_compact,
 }

@@ -8,18 +8,16 @@ from tests.support.datadriven import Directive
 def quorum(directive: Directive) -> str:
     """Say how a vote stands, or what is committed, with a drawing of the indexes."""
     voters = _ids(directive, "cfg")
-    outgoing = _ids(directive, "cfgj")
-    everyone = dict.fromkeys([*voters, *outgoing])
     if directive.command == "vote":
-        votes = dict(zip(everyone, directive.arguments.get("votes", ()), strict=True))
+        votes = dict(zip(voters, directive.arguments.get("votes", ()), strict=True))
         answers = {each: vote == "y" for each, vote in votes.items() if vote != "_"}
-        return f"Vote{vote_result(voters, outgoing, answers).name.capitalize()}\n"
+        return f"Vote{vote_result(voters, answers).name.capitalize()}\n"
     assert directive.command == "committed"
-    known = dict(zip(everyone, directive.arguments.get("idx", ()), strict=True))
+    known = dict(zip(voters, directive.arguments.get("idx", ()), strict=True))
     indexes = {each: int(index) for each, index in known.items() if index != "_"}
-    index = committed_index(voters, outgoing, indexes)
+    index = committed_index(voters, indexes)
     shown = "∞" if index == NO_LIMIT else str(index)
-    return f"{_drawing(sorted(everyone), indexes)}{shown}\n"
+    return f"{_drawing(sorted(voters), indexes)}{shown}\n"
 
 
 def _ids(directive: Directive, key: str) -> list[int]:

@@ -30,7 +30,6 @@ def test_log_slice_validation_matches_etcd(case: Case) -> None:
     )
     assert run.is_valid() is case["want_valid"]
     if case["want_valid"]:
-        assert run.last_entry_id == entry_id(case["want_last"])
         assert run.last_index == case["want_last"][0]
 
 

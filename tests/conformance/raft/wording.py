@@ -4,20 +4,20 @@ import json
 from collections.abc import Callable, Iterable, Sequence
 
 from miniet.raft import (
+    ConfChange,
     ConfChangeType,
     ConfState,
     Entry,
     EntryType,
     HardState,
     Message,
-    NodeChange,
     Ready,
     Snapshot,
     SoftState,
+    StateType,
+    decode_conf_change,
 )
-from miniet.raft.codec import decode_change
-from miniet.raft.elections import state_name
-from miniet.raft.messages import APPEND_THREAD, APPLY_THREAD
+from miniet.raft.progress import Progress, ProgressState
 from miniet.raft.raft import etcd_name
 
 LETTERS = {
@@ -30,14 +30,12 @@ _LETTER_OF = {kind: letter for letter, kind in LETTERS.items()}
 _ENTRY_TYPES = {
     EntryType.NORMAL: "EntryNormal",
     EntryType.CONF_CHANGE: "EntryConfChange",
-    EntryType.CONF_CHANGE_V2: "EntryConfChangeV2",
 }
-_ENDS = {0: "None", APPEND_THREAD: "AppendThread", APPLY_THREAD: "ApplyThread"}
 
 
-def parse_changes(text: str) -> tuple[NodeChange, ...]:
+def parse_changes(text: str) -> tuple[ConfChange, ...]:
     """Parse changes like `v1 l2`: a letter of `LETTERS` and a node id."""
-    return tuple(NodeChange(LETTERS[w[0]], int(w[1:])) for w in text.split())
+    return tuple(ConfChange(0, LETTERS[w[0]], int(w[1:])) for w in text.split())
 
 
 def quote(data: bytes) -> str:
@@ -49,8 +47,8 @@ def entry_text(entry: Entry, data_text: Callable[[bytes], str] = quote) -> str:
     head = f"{entry.term}/{entry.index} {_ENTRY_TYPES[EntryType(entry.type)]}"
     if entry.type == EntryType.NORMAL:
         return f"{head} {data_text(entry.data)}"
-    changes = decode_change(entry).changes
-    return " ".join([head, *(f"{_LETTER_OF[c.type]}{c.node_id}" for c in changes)])
+    change = decode_conf_change(entry.data)
+    return f"{head} {_LETTER_OF[change.type]}{change.node_id}"
 
 
 def conf_state_text(state: ConfState) -> str:
@@ -58,9 +56,9 @@ def conf_state_text(state: ConfState) -> str:
         return f"[{' '.join(map(str, each))}]"
 
     return (
-        f"Voters:{ids(state.voters)} VotersOutgoing:{ids(state.voters_outgoing)}"
-        f" Learners:{ids(state.learners)} LearnersNext:{ids(state.learners_next)}"
-        f" AutoLeave:{str(state.auto_leave).lower()}"
+        f"Voters:{ids(state.voters)} VotersOutgoing:[]"
+        f" Learners:{ids(state.learners)} LearnersNext:[]"
+        " AutoLeave:false"
     )
 
 
@@ -80,31 +78,46 @@ def soft_state_text(state: SoftState) -> str:
     return f"Lead:{state.lead} State:{state_name(state.state)}"
 
 
-def message_text(message: Message, *, indent: str = "") -> str:
-    """Describe a message, with `indent` before each line."""
-    sender, to = (
-        _ENDS.get(node_id, f"{node_id:x}") for node_id in (message.sender, message.to)
-    )
+def state_name(state: StateType | ProgressState) -> str:
+    """Return a state as etcd writes it, for example `StatePreCandidate`."""
+    return "State" + state.name.title().replace("_", "")
+
+
+def progress_text(progress: Progress) -> str:
+    """Describe the progress as etcd's log lines do."""
+    parts = [
+        f"{state_name(progress.state)} match={progress.match} next={progress.next}"
+    ]
+    if progress.is_learner:
+        parts.append("learner")
+    if progress.is_paused:
+        parts.append("paused")
+    if progress.pending_snapshot:
+        parts.append(f"pendingSnap={progress.pending_snapshot}")
+    if not progress.recent_active:
+        parts.append("inactive")
+    if progress.inflights:
+        full = "[full]" if progress.inflights.is_full else ""
+        parts.append(f"inflight={len(progress.inflights)}{full}")
+    return " ".join(parts)
+
+
+def message_text(message: Message) -> str:
     text = (
-        f"{indent}{sender}->{to} {etcd_name(message.type)} Term:{message.term}"
-        f" Log:{message.log_term}/{message.index}"
+        f"{message.sender:x}->{message.to:x} {etcd_name(message.type)}"
+        f" Term:{message.term} Log:{message.log_term}/{message.index}"
     )
     if message.reject:
         text += f" Rejected (Hint: {message.reject_hint})"
     if message.commit:
         text += f" Commit:{message.commit}"
-    if message.vote:
-        text += f" Vote:{message.vote}"
     if len(message.entries) == 1:
         text += f" Entries:[{entry_text(message.entries[0])}]"
     elif message.entries:
-        lines = [f"\n{indent}  {entry_text(entry)}" for entry in message.entries]
-        text += f" Entries:[{''.join(lines)}\n{indent}]"
+        lines = [f"\n  {entry_text(entry)}" for entry in message.entries]
+        text += f" Entries:[{''.join(lines)}\n]"
     if message.snapshot is not None:
-        text += f"\n{indent}  Snapshot: {snapshot_text(message.snapshot)}"
-    if message.responses:
-        inner = [message_text(each, indent=indent + "  ") for each in message.responses]
-        text += " Responses:[\n" + "\n".join(inner) + f"\n{indent}]"
+        text += f"\n  Snapshot: {snapshot_text(message.snapshot)}"
     return text
 
 

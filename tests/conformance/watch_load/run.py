@@ -10,7 +10,7 @@ from dataclasses import dataclass
 import grpc
 
 from miniet.pb import rpc_pb2
-from miniet.watch import STREAM_WATCH_ID
+from miniet.watch.messages import STREAM_WATCH_ID
 from tests.conformance.watch_load.bystander import Bystander
 from tests.conformance.watch_load.loads import DELETED, DELETED_END, PREFIX, PREFIX_END
 

@@ -160,7 +160,7 @@ def test_clients_reconnect_to_a_restarted_server(tmp_path: Path) -> None:
 
 def test_connection_opened_before_startup_is_served() -> None:
     listening = listen([ANY_PORT])
-    address = ("127.0.0.1", listening[0].port)
+    address = listening[0].sockets[0].getsockname()
 
     async def main() -> bytes:
         with socket.create_connection(address) as early:

@@ -56,7 +56,7 @@ class Leader:
         for _ in range(count):
             self.node.propose(random.randbytes(VALUE_BYTES))
             self._work()
-            applied = self.node.status().applied
+            applied = self.node.statistics().applied
             if applied - self._storage.first_index() >= 2 * LOG_ENTRIES:
                 self._storage.create_snapshot(applied, None, b"")
                 self._storage.compact(applied - LOG_ENTRIES)

@@ -22,7 +22,6 @@ NOT_FOR_CLIENTS = {
     "miniet.backend.errors.KeySizeError",
     "miniet.raft.errors.CompactedError",
     "miniet.raft.errors.SnapshotOutOfDateError",
-    "miniet.raft.errors.SnapshotTemporarilyUnavailableError",
     "miniet.raft.errors.StepLocalMessageError",
     "miniet.raft.errors.StepPeerNotFoundError",
     "miniet.raft.errors.StorageError",

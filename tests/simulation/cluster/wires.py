@@ -14,7 +14,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from miniet.errors import DataError, RequestError
-from miniet.peer import Identity, decode_message, encode_message, encode_snapshot_head
+from miniet.peer import Identity, decode_message, encode_framed, encode_message
 from miniet.raft import Message, MessageType
 from miniet.server.http.messages import Request, Response, find_route
 from miniet.server.member.bootstrap import BuiltMember
@@ -248,7 +248,7 @@ class Port:
         to = message.to
 
         async def arriving() -> AsyncIterator[bytes]:
-            yield encode_snapshot_head(message)
+            yield encode_framed(message)
             chunks = database.chunks()
             while True:
                 await asyncio.sleep(self._wires.delay_s())

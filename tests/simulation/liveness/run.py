@@ -10,7 +10,7 @@ from typing import Any
 from miniet.pb import rpc_pb2
 from miniet.server.settings.config import Config
 from miniet.testing.api import DeleteRange, Put, Range, Txn
-from miniet.watch import STREAM_WATCH_ID
+from miniet.watch.messages import STREAM_WATCH_ID
 from tests.simulation.calls import KV, Compact, Grant, Read, Renew
 from tests.simulation.clients import KEYS, Client
 from tests.simulation.cluster.run import ClusterRun

@@ -4,7 +4,7 @@ import asyncio
 from contextlib import asynccontextmanager, suppress
 
 from miniet.pb import rpc_pb2
-from miniet.watch import STREAM_WATCH_ID
+from miniet.watch.messages import STREAM_WATCH_ID
 from tests.simulation.calls import KV
 from tests.simulation.network import RefusedError
 from tests.simulation.run import cancelled

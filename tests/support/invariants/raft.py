@@ -71,7 +71,7 @@ def _check_raft(raft: Raft) -> None:
         if is_leader and not each.match < each.next <= last + 1:
             raise RaftInvariantError(
                 f"the replication progress of node {node_id:x} violates "
-                f"match < next <= {last + 1}: {each}"
+                f"match < next <= {last + 1}: {each.match}, {each.next}"
             )
     unapplied = max(raft.log.applied + 1, raft.log.first_index())
     if raft.uncommitted_bytes > payload_bytes(raft.log.entries(unapplied)):
@@ -87,7 +87,7 @@ def _check_raw_node(node: RawNode) -> None:
     check_invariants(node._raft)
     handout, log = node._unapplied or node._handout, node._raft.log
     handed_out = 0 if handout is None else handout.encoded_bytes
-    if node._allow_unstable and log.applying_bytes != handed_out:
+    if log.applying_bytes != handed_out:
         raise RaftInvariantError(
             f"the raft log counts {log.applying_bytes} bytes as being applied, "
             f"but the last Ready contained {handed_out}"

@@ -1,6 +1,6 @@
 import pytest
 
-from miniet.auth import Identity, Permission, PermissionType
+from miniet.auth import Identity, Permission
 from miniet.auth.errors import (
     InvalidTokenError,
     NoUserError,
@@ -8,6 +8,7 @@ from miniet.auth.errors import (
     PermissionDeniedError,
     UserNotFoundError,
 )
+from miniet.auth.permissions import PermissionType
 from tests.unit.auth.support import AuthRig
 
 READ, WRITE, BOTH = PermissionType

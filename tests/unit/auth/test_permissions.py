@@ -2,7 +2,9 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from miniet.auth import KeyRanges, Permission, PermissionType
+from miniet.auth import Permission
+from miniet.auth.permissions import KeyRanges, PermissionType
+from tests.support.invariants import check_invariants
 
 READ = PermissionType.READ
 
@@ -54,7 +56,7 @@ def test_range_is_covered_only_if_permissions_span_the_whole_range(
             Permission(READ, b"x"),
         ]
     )
-    ranges._check()
+    check_invariants(ranges)
     assert ranges.covers(key, range_end) is is_covered
 
 
@@ -85,7 +87,7 @@ def has(permission: Permission, key: bytes) -> bool:
 @example([Permission(READ, b"b", b"a")])
 def test_range_coverage_matches_a_key_by_key_check(granted: list[Permission]) -> None:
     ranges = KeyRanges(granted)
-    ranges._check()
+    check_invariants(ranges)
     allowed = {key for key in PROBES if any(has(each, key) for each in granted)}
     for asked in ASKED:
         wanted = {key for key in PROBES if has(asked, key)}

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from miniet.auth import AuthStore, Permission, PermissionType
+from miniet.auth import AuthStore, Permission
 from miniet.auth.errors import (
     AuthenticationFailedError,
     AuthNotEnabledError,
@@ -22,6 +22,7 @@ from miniet.auth.errors import (
     UserExistsError,
     UserNotFoundError,
 )
+from miniet.auth.permissions import PermissionType
 from miniet.auth.records import Role, User
 from miniet.errors import RequestError
 from miniet.pb import auth_pb2

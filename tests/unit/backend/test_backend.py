@@ -14,15 +14,13 @@ from pathlib import Path
 import lmdb
 import pytest
 
-from miniet.backend import (
-    Backend,
-    BackendBusyError,
+from miniet.backend import Backend, BackendBusyError, BackendDamagedError
+from miniet.backend.batch_tx import BatchTx
+from miniet.backend.errors import (
     BackendClosedError,
-    BackendDamagedError,
     BackendFailedError,
     BackendFullError,
     BackendLockedError,
-    BatchTx,
     KeySizeError,
 )
 from miniet.backend.read_tx import ReadTx
@@ -432,7 +430,8 @@ def test_file_lock_excludes_other_processes_before_and_after_defragment(
 ) -> None:
     program = (
         "import sys\n"
-        "from miniet.backend import Backend, BackendLockedError\n"
+        "from miniet.backend import Backend\n"
+        "from miniet.backend.errors import BackendLockedError\n"
         "try:\n"
         "    Backend(sys.argv[1], quota_bytes=0).open()\n"
         "except BackendLockedError:\n"

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from miniet.backend import Backend, BackendBusyError, DefragmentError
+from miniet.backend import Backend, BackendBusyError
+from miniet.backend.errors import DefragmentError
 from miniet.common.schema import BUCKETS, KEY_BUCKET, META_BUCKET
 from tests.support.invariants import check_invariants
 from tests.unit.backend.conftest import Opener

@@ -16,11 +16,8 @@ from miniet.engine.results import (
     LeaseRevokeResult,
     PutResult,
 )
-from miniet.lease import (
-    LeaseExistsError,
-    LeaseNotFoundError,
-    LeaseTtlTooLargeError,
-)
+from miniet.lease import LeaseNotFoundError
+from miniet.lease.errors import LeaseExistsError, LeaseTtlTooLargeError
 from miniet.mvcc import CompactedError, FutureRevisionError, KeyValue, RangeQuery
 from miniet.pb import rpc_pb2
 from tests.support.engine_rig import EngineRig

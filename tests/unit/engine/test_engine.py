@@ -112,7 +112,7 @@ def test_statistics_report_the_state_of_engine_components() -> None:
     rig.grant(7, 60)
     rig.put(b"k", lease=7)
     stats = rig.engine.statistics()
-    assert stats.applied_index == rig.engine.applied_index == stats.raft.committed
+    assert rig.engine.applied_index == stats.raft.committed
     assert (stats.store.key_count, stats.lease.attached_key_count) == (1, 1)
     assert (stats.snapshot_index, stats.quota_bytes) == (0, 12345)
     assert (stats.proposals_pending, stats.proposals_failed_total) == (0, 0)

@@ -102,7 +102,7 @@ def test_watcher_created_during_a_large_delete_gets_all_events_in_one_response(
     while not catching_up.step():
         pass
     for stream in streams:
-        assert [each.created for each in stream.take(10, events_max=2)] == [True]
+        assert [each.created for each in stream.take(1)] == [True]
         [response] = finish(stream.take_steps())
         changes = [decode(event) for event in response.events]
         assert [(c.key, c.previous) for c in changes] == [(k, b"v") for k in KEYS]

@@ -91,7 +91,7 @@ def test_entry_at_the_size_limit_is_accepted_and_larger_is_rejected() -> None:
     assert rig.propose(RequestKind.PUT, put_of(1000)) == PutResult(2)
     answer = rig.propose(RequestKind.PUT, put_of(1001))
     assert isinstance(answer, RequestTooLargeError)
-    assert (answer.request_bytes, answer.request_bytes_max) == (1001, 1000)
+    assert str(answer) == "the request has 1001 bytes; the limit is 1000"
     assert rig.engine.store.current_revision == 2
 
 

@@ -5,7 +5,7 @@ from miniet.engine.read_points import ReadPoints
 from miniet.engine.requests import RequestKind
 from miniet.errors import RequestError
 from miniet.pb import rpc_pb2
-from miniet.raft import ReadState
+from miniet.raft.messages import ReadState
 from tests.support.engine_rig import EngineRig
 
 

@@ -2,7 +2,7 @@ from math import inf
 
 import pytest
 
-from miniet.lease import FOREVER_REMAINING_S, Lease
+from miniet.lease.lease import FOREVER_REMAINING_S, Lease
 
 
 def test_new_lease_has_no_expiry_and_no_keys() -> None:
@@ -34,15 +34,12 @@ def test_remaining_ttl_is_truncated_towards_zero(
     assert lease.has_expired(100.0 + passed_s) is expired
 
 
-@pytest.mark.parametrize(
-    ("remaining_ttl_s", "extend_s", "expiry_s"),
-    [(0, 0.0, 160.0), (0, 1.5, 161.5), (20, 0.0, 120.0), (20, 1.0, 121.0)],
-)
+@pytest.mark.parametrize(("remaining_ttl_s", "expiry_s"), [(0, 160.0), (20, 120.0)])
 def test_refresh_prefers_the_checkpointed_remaining_ttl(
-    remaining_ttl_s: int, extend_s: float, expiry_s: float
+    remaining_ttl_s: int, expiry_s: float
 ) -> None:
     lease = Lease(7, 60, remaining_ttl_s)
-    lease.refresh(100.0, extend_s)
+    lease.refresh(100.0)
     assert lease.expiry_s == expiry_s
 
 

@@ -6,16 +6,9 @@ import pytest
 
 import miniet.lease
 from miniet.errors import InvariantError
-from miniet.lease import (
-    FOREVER_REMAINING_S,
-    LEASE_TTL_S_MAX,
-    LeaseExistsError,
-    LeaseExpiredError,
-    LeaseNotFoundError,
-    LeaseTtlTooLargeError,
-    Lessor,
-    NotPrimaryError,
-)
+from miniet.lease import LeaseExpiredError, LeaseNotFoundError, Lessor, NotPrimaryError
+from miniet.lease.errors import LeaseExistsError, LeaseTtlTooLargeError
+from miniet.lease.lease import FOREVER_REMAINING_S, LEASE_TTL_S_MAX
 from tests.support.invariants import check_invariants
 from tests.unit.lease.support import Bench, DictLeaseStore
 
@@ -567,7 +560,7 @@ def test_reset_clears_leases_but_keeps_stored_records_and_cumulative_counters() 
 def test_errors_name_the_lease_or_ttl() -> None:
     assert str(LeaseNotFoundError(255)) == "lease 0xff not found"
     assert str(LeaseExistsError(255)) == "lease 0xff already exists"
-    assert LeaseTtlTooLargeError(10**10).ttl_s == 10**10
+    assert str(LeaseTtlTooLargeError(10)) == "lease TTL of 10 s is too large"
     assert issubclass(LeaseExpiredError, LeaseNotFoundError)
 
 

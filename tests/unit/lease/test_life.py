@@ -11,12 +11,8 @@ from itertools import product
 import pytest
 
 from miniet.errors import RequestError
-from miniet.lease import (
-    LeaseExistsError,
-    LeaseExpiredError,
-    LeaseNotFoundError,
-    NotPrimaryError,
-)
+from miniet.lease import LeaseExpiredError, LeaseNotFoundError, NotPrimaryError
+from miniet.lease.errors import LeaseExistsError
 from tests.support.invariants import check_invariants
 from tests.unit.lease.support import Bench
 

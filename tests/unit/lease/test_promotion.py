@@ -1,6 +1,6 @@
 import pytest
 
-from miniet.lease import Lease
+from miniet.lease.lease import Lease
 from miniet.lease.promotion import REVOKE_RATE, first_expiries
 
 

@@ -5,8 +5,9 @@ from dataclasses import replace
 import pytest
 
 from miniet.common.schema import KEY_BUCKET
-from miniet.mvcc import KeyValue, StoreDamagedError
+from miniet.mvcc import KeyValue
 from miniet.mvcc.bulk import BarePairs, decode_columns
+from miniet.mvcc.errors import StoreDamagedError
 from miniet.mvcc.revision import revision_key
 from miniet.pb import rpc_pb2
 from tests.support.lease_stub import LeaseStub

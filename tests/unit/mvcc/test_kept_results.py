@@ -20,7 +20,6 @@ QUERIES = {
 READS = {
     "range": lambda txn, query: txn.range(query).kvs,
     "range_steps": lambda txn, query: finish(txn.range_steps(query)).kvs,
-    "page": lambda txn, query: txn.page(query, 10)[0],
 }
 
 

@@ -3,7 +3,8 @@ from collections.abc import Iterator
 import pytest
 
 from miniet.common.schema import KEY_BUCKET, META_BUCKET
-from miniet.mvcc import KeyValue, Store, StoreDamagedError
+from miniet.mvcc import KeyValue, Store
+from miniet.mvcc.errors import StoreDamagedError
 from miniet.mvcc.kv import encode_tombstone
 from miniet.mvcc.revision import revision_key, tombstone_key
 from tests.support.invariants import check_invariants

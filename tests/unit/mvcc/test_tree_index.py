@@ -1,5 +1,6 @@
 import pytest
 
+from miniet.common.steps import finish
 from miniet.errors import InvariantError
 from miniet.mvcc import TreeIndex
 from miniet.mvcc.revision import revision_key
@@ -155,7 +156,7 @@ def test_keep_method_returns_the_revisions_that_compact_retains(
 ) -> None:
     for at in range(1, 9):
         keep: set[bytes] = set()
-        foretold = index.keep(at)
+        foretold = finish(index.keep_steps(at))
         index.compact(at, keep)
         assert foretold == keep
 

@@ -12,9 +12,9 @@ from miniet.mvcc import (
     KeyValue,
     RangeQuery,
     Store,
-    StorePoisonedError,
     WriteTxn,
 )
+from miniet.mvcc.errors import StorePoisonedError
 from miniet.mvcc.revision import revision_key
 from tests.support.invariants import check_invariants
 from tests.support.lease_stub import LeaseStub, NoSuchLeaseError
@@ -106,12 +106,11 @@ def test_find_reads_only_the_index(store: Store) -> None:
     for key in (b"a", b"b", b"a", b"c", b"d"):
         put(store, key)
     store.batch_tx.delete(KEY_BUCKET, revision_key(4, 0))
-    assert store.read().find(b"a") == [(4, 0, 2, 2)]
-    assert store.read().find(b"a", b"c") == [(4, 0, 2, 2), (3, 0, 3, 1)]
+    assert store.read().find(b"a") == (4, 0, 2, 2)
     with store.write() as txn:
         txn.delete_range(b"c")
         txn.put(b"d", b"")
-        assert txn.find(b"b", b"\x00") == [(3, 0, 3, 1), (7, 1, 6, 2)]
+        assert (txn.find(b"c"), txn.find(b"d")) == (None, (7, 1, 6, 2))
     assert store.range_total == 3
 
 

@@ -12,8 +12,8 @@ from miniet.peer import (
     MessageReader,
     MessageWriter,
     SnapshotHead,
+    encode_framed,
     encode_message,
-    encode_snapshot_head,
 )
 from miniet.raft import Entry, Message, MessageType, Snapshot
 from tests.unit.peer.test_messages import APP, DECODED, FROM, TO
@@ -138,7 +138,7 @@ def test_a_message_stream_is_read_without_its_link_heartbeats() -> None:
 
 def test_snapshot_stream_is_split_into_the_raft_message_and_the_database() -> None:
     message = Message(MessageType.SNAP, TO, FROM, 2, snapshot=Snapshot(135, 2))
-    data = encode_snapshot_head(message) + b"database"
+    data = encode_framed(message) + b"database"
     head = SnapshotHead()
     for piece in pieces(data[:-9], 5):
         assert head.receive(piece) is None

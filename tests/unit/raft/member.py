@@ -1,4 +1,4 @@
-"""A one-node cluster with a pretended disk, and a logger that remembers."""
+"""A one-node cluster with a pretended disk."""
 
 from random import Random
 from typing import Any
@@ -8,26 +8,15 @@ from miniet.raft import (
     Entry,
     EntryType,
     HardState,
-    LogLevel,
     MemoryStorage,
     RaftConfig,
     RawNode,
-    ReadState,
     Ready,
     Snapshot,
     decode_conf_change,
 )
+from miniet.raft.messages import ReadState
 from tests.support.invariants import check_invariants
-
-
-class RecordingLogger:
-    """Keeps formatted lines, as `LEVEL text`."""
-
-    def __init__(self) -> None:
-        self.lines: list[str] = []
-
-    def log(self, level: LogLevel, template: str, *args: object) -> None:
-        self.lines.append(f"{level.name} {template % args}")
 
 
 class Disk:
@@ -53,7 +42,6 @@ class Member:
 
     def __init__(self, disk: Disk | None = None, **config: Any) -> None:
         self.disk = disk or Disk()
-        self.logger = RecordingLogger()
         self.storage = MemoryStorage()
         if not self.disk.snapshot.is_empty:
             self.storage.apply_snapshot(self.disk.snapshot)
@@ -61,7 +49,7 @@ class Member:
         after = self.disk.snapshot.index
         self.storage.append([e for e in self.disk.entries if e.index > after])
         settings: dict[str, Any] = {"id": 1, "random": Random(1)}
-        self.node = RawNode(RaftConfig(**settings | config), self.storage, self.logger)
+        self.node = RawNode(RaftConfig(**settings | config), self.storage)
         self.applied: list[Entry] = []
         self.read_states: list[ReadState] = []
         self.conf_state = ConfState()
@@ -132,7 +120,7 @@ class Member:
 
     def compact(self, index: int) -> None:
         """Take a snapshot at the applied index and compact up to `index`."""
-        applied = self.node.status().applied
+        applied = self.node.statistics().applied
         data = b"snapshot"
         self.disk.snapshot = self.storage.create_snapshot(
             applied, self.conf_state, data

@@ -38,7 +38,7 @@ ENTRIES = st.builds(
     type=st.sampled_from(EntryType),
     data=st.binary(max_size=200),
 )
-CONF_STATES = st.builds(ConfState, IDS, IDS, IDS, IDS, st.booleans())
+CONF_STATES = st.builds(ConfState, IDS, IDS)
 quick = settings(max_examples=100, deadline=None)
 
 
@@ -78,10 +78,15 @@ def test_hard_state_always_has_all_fields(state: HardState, encoded: str) -> Non
 
 
 def test_conf_state_lists_are_not_packed() -> None:
-    state = ConfState((1, 2), (3,), (4,), (5,), auto_leave=True)
-    encoded = "08 01 08 02 10 03 18 04 20 05 28 01"
+    state = ConfState((1, 2), (3,))
+    encoded = "08 01 08 02 10 03 28 00"
     assert encode_conf_state(state) == bytes.fromhex(encoded)
     assert encode_conf_state(ConfState((1,))) == bytes.fromhex("08 01 28 00")
+
+
+def test_joint_conf_state_is_rejected() -> None:
+    with pytest.raises(ValueError, match="joint"):
+        decode_conf_state(bytes.fromhex("08 01 08 02 18 01 28 01"))
 
 
 def test_snapshot_puts_data_before_metadata() -> None:

@@ -8,7 +8,8 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from miniet.raft import CompactedError, ProposalDroppedError, Ready
+from miniet.raft import Ready
+from miniet.raft.errors import CompactedError, ProposalDroppedError
 from tests.unit.raft.member import Member
 
 
@@ -71,7 +72,7 @@ class AloneWithCrashes(RuleBasedStateMachine):
 
     @rule(back=st.integers(0, 5))
     def compact(self, back: int) -> None:
-        applied = self.member.node.status().applied
+        applied = self.member.node.statistics().applied
         if applied > self.member.storage.snapshot().index:
             with suppress(CompactedError):
                 self.member.compact(max(1, applied - back))

@@ -4,13 +4,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from miniet.raft import NO_LIMIT, CompactedError, Entry, MemoryStorage, Snapshot
-from miniet.raft.errors import RaftInvariantError
+from miniet.raft import NO_LIMIT, Entry, MemoryStorage, Snapshot
+from miniet.raft.errors import CompactedError, RaftInvariantError
 from miniet.raft.log import RaftLog
 from miniet.raft.log_slice import EntryId, LogSlice
 from miniet.raft.sizes import encoded_bytes
 from tests.support.invariants import check_invariants
-from tests.unit.raft.member import RecordingLogger
 
 
 def _log(stable: list[int], unstable: list[int]) -> RaftLog:
@@ -21,7 +20,7 @@ def _log(stable: list[int], unstable: list[int]) -> RaftLog:
         for index, size in enumerate([*stable, *unstable], 1)
     ]
     storage.append(entries[: len(stable)])
-    log = RaftLog(storage, RecordingLogger())
+    log = RaftLog(storage)
     log.append(entries[len(stable) :])
     check_invariants(log)
     return log
@@ -70,37 +69,23 @@ def test_maybe_commit_requires_a_matching_index_and_term(at: EntryId) -> None:
     assert log.committed == 0
 
 
-def test_next_committed_entries_include_unstable_entries_if_allowed() -> None:
+def test_next_committed_entries_include_unstable_entries() -> None:
     log = _log([1, 1], [1, 1])
     log.commit_to(3)
-    found = log.next_committed_entries(allow_unstable=True)
+    found = log.next_committed_entries()
     assert [entry.index for entry in found] == [1, 2, 3]
-    found = log.next_committed_entries(allow_unstable=False)
-    assert [entry.index for entry in found] == [1, 2]
 
 
-def test_conflict_is_logged_with_both_terms() -> None:
+def test_conflicting_stable_entry_is_replaced() -> None:
     log = _log([1, 1], [])
     run = LogSlice(2, EntryId(1, 1), [Entry(2, 2)])
     assert log.maybe_append(run, 0) == 2
-    logger = log._logger
-    assert isinstance(logger, RecordingLogger)
-    assert logger.lines[0] == (
-        "INFO found conflict at index 2 [existing term: 1, conflicting term: 2]"
-    )
     assert log.unstable.offset == 2
 
 
-def test_restore_logs_the_old_indexes_and_resets_the_log() -> None:
+def test_restore_resets_the_log() -> None:
     log = _log([1], [])
     log.restore(Snapshot(7, 3))
-    logger = log._logger
-    assert isinstance(logger, RecordingLogger)
-    assert logger.lines == [
-        "INFO log [committed=0, applied=0, applying=0, unstable.offset=2,"
-        " unstable.offsetInProgress=2, len(unstable.Entries)=0] starts to restore"
-        " snapshot [index: 7, term: 3]"
-    ]
     assert log.snapshot() == Snapshot(7, 3)
     assert (log.first_index(), log.last_index(), log.committed) == (8, 7, 7)
 
@@ -127,7 +112,7 @@ def test_applying_index_cannot_exceed_committed() -> None:
     log = _log([1, 1], [])
     log.commit_to(1)
     with pytest.raises(RaftInvariantError, match=r"applying\(2\) is out of range"):
-        log.accept_applying(2, 0, allow_unstable=True)
+        log.accept_applying(2, 0)
 
 
 def test_unapplied_entries_compacted_away_are_an_error() -> None:
@@ -136,7 +121,7 @@ def test_unapplied_entries_compacted_away_are_an_error() -> None:
     assert isinstance(log.storage, MemoryStorage)
     log.storage.compact(2)
     with pytest.raises(RaftInvariantError, match="unapplied entries"):
-        log.next_committed_entries(allow_unstable=True)
+        log.next_committed_entries()
     with pytest.raises(RaftInvariantError):
         check_invariants(log)
     with pytest.raises(CompactedError):
@@ -148,7 +133,7 @@ def test_entries_being_applied_count_against_the_size_limit() -> None:
     size = encoded_bytes(log.entries(1)[:1])
     log.applying_bytes_max = 3 * size
     log.commit_to(2)
-    log.accept_applying(2, 2 * size, allow_unstable=True)
+    log.accept_applying(2, 2 * size)
     log.commit_to(4)
-    found = log.next_committed_entries(allow_unstable=True)
+    found = log.next_committed_entries()
     assert [entry.index for entry in found] == [3]

@@ -10,16 +10,14 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from miniet.raft import (
     NO_LIMIT,
-    CompactedError,
     ConfState,
     Entry,
     HardState,
     MemoryStorage,
     RaftInvariantError,
     Snapshot,
-    SnapshotOutOfDateError,
-    UnavailableError,
 )
+from miniet.raft.errors import CompactedError, SnapshotOutOfDateError, UnavailableError
 from tests.support.invariants import check_invariants
 
 
@@ -101,18 +99,18 @@ def test_entries_returns_a_copy_of_the_list() -> None:
 
 
 @pytest.mark.parametrize(
-    ("call", "error", "fields"),
+    ("call", "error"),
     [
-        (lambda s: s.term(1), CompactedError, {"index": 1, "first_index": 3}),
-        (lambda s: s.term(6), UnavailableError, {"index": 6, "last_index": 5}),
-        (lambda s: s.entries(2, 4, 0), CompactedError, {"first_index": 3}),
-        (lambda s: s.entries(4, 7, 0), RaftInvariantError, {}),
-        (lambda s: s.compact(2), CompactedError, {"index": 2, "first_index": 3}),
-        (lambda s: s.compact(6), RaftInvariantError, {}),
-        (lambda s: s.create_snapshot(3), SnapshotOutOfDateError, {"stored_index": 3}),
-        (lambda s: s.create_snapshot(6), RaftInvariantError, {}),
-        (lambda s: s.apply_snapshot(Snapshot(3)), SnapshotOutOfDateError, {"index": 3}),
-        (lambda s: s.append([Entry(1, 7)]), RaftInvariantError, {}),
+        (lambda s: s.term(1), CompactedError),
+        (lambda s: s.term(6), UnavailableError),
+        (lambda s: s.entries(2, 4, 0), CompactedError),
+        (lambda s: s.entries(4, 7, 0), RaftInvariantError),
+        (lambda s: s.compact(2), CompactedError),
+        (lambda s: s.compact(6), RaftInvariantError),
+        (lambda s: s.create_snapshot(3), SnapshotOutOfDateError),
+        (lambda s: s.create_snapshot(6), RaftInvariantError),
+        (lambda s: s.apply_snapshot(Snapshot(3)), SnapshotOutOfDateError),
+        (lambda s: s.append([Entry(1, 7)]), RaftInvariantError),
     ],
     ids=[
         "term compacted",
@@ -130,16 +128,13 @@ def test_entries_returns_a_copy_of_the_list() -> None:
 def test_rejected_call_changes_nothing(
     call: Callable[[MemoryStorage], object],
     error: type[Exception],
-    fields: dict[str, int],
 ) -> None:
     storage = _filled(5)
     storage.create_snapshot(3)
     storage.compact(2)
     before = storage.statistics()
-    with pytest.raises(error) as caught:
+    with pytest.raises(error):
         call(storage)
-    for name, value in fields.items():
-        assert getattr(caught.value, name) == value
     assert storage.statistics() == before
 
 

@@ -4,8 +4,14 @@ from itertools import product
 
 import pytest
 
-from miniet.raft import Progress, ProgressState, RaftInvariantError
-from miniet.raft.progress import PROGRESS_TRANSITIONS, Inflights
+from miniet.raft import RaftInvariantError
+from miniet.raft.progress import (
+    PROGRESS_TRANSITIONS,
+    Inflights,
+    Progress,
+    ProgressState,
+)
+from tests.conformance.raft.wording import progress_text
 
 
 def _progress(state: ProgressState) -> Progress:
@@ -38,11 +44,11 @@ def test_state_transitions_match_the_transition_table(
         assert len(progress.inflights) == 0
         assert not progress.is_stalled
     else:
-        before = str(progress)
+        before = progress_text(progress)
         names = rf"\[{state.name} -> {following.name}\]".lower()
         with pytest.raises(RaftInvariantError, match=names):
             change()
-        assert str(progress) == before
+        assert progress_text(progress) == before
 
 
 def test_sending_entries_in_snapshot_state_raises_invariant_error() -> None:
@@ -50,12 +56,3 @@ def test_sending_entries_in_snapshot_state_raises_invariant_error() -> None:
     progress.become_snapshot(9)
     with pytest.raises(RaftInvariantError):
         progress.sent_entries(1, 1)
-
-
-def test_copy_is_independent_of_the_original() -> None:
-    progress = _progress(ProgressState.REPLICATE)
-    copy = progress.copy()
-    assert str(copy) == str(progress)
-    progress.inflights.clear()
-    progress.match = 4
-    assert (copy.match, len(copy.inflights)) == (3, 1)

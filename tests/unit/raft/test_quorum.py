@@ -5,18 +5,13 @@ import pytest
 from miniet.raft.quorum import committed_index
 
 
-@pytest.mark.parametrize("outgoing", [(), (5,), (3, 4, 5)])
 @pytest.mark.parametrize("voters", [(1,), (1, 2), (1, 2, 3), (1, 2, 3, 4)])
-def test_commit_needs_a_majority_of_each_voter_set(voters, outgoing):
+def test_commit_needs_a_majority_of_the_voters(voters):
     for indexes in product(range(3), repeat=5):
         acknowledged = dict(enumerate(indexes, 1))
         expected = max(
             index
             for index in range(3)
-            if all(
-                2 * sum(acknowledged[node] >= index for node in group) > len(group)
-                for group in (voters, outgoing)
-                if group
-            )
+            if 2 * sum(acknowledged[node] >= index for node in voters) > len(voters)
         )
-        assert committed_index(voters, outgoing, acknowledged) == expected
+        assert committed_index(voters, acknowledged) == expected

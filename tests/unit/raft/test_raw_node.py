@@ -7,7 +7,6 @@ import pytest
 
 from miniet.raft import (
     NO_NODE,
-    CompactedError,
     ConfChange,
     ConfChangeType,
     ConfState,
@@ -17,23 +16,24 @@ from miniet.raft import (
     MemoryStorage,
     Message,
     MessageType,
-    ProposalDroppedError,
     RaftConfig,
     RaftInvariantError,
     RawNode,
-    ReadState,
     Snapshot,
     SoftState,
     StateType,
-    StepLocalMessageError,
-    StepPeerNotFoundError,
     decode_conf_change,
     encode_conf_change,
 )
 from miniet.raft.codec import entry_size
-from miniet.raft.messages import LOCAL_MESSAGE_TYPES, RESPONSE_MESSAGE_TYPES
+from miniet.raft.errors import (
+    CompactedError,
+    ProposalDroppedError,
+    StepLocalMessageError,
+    StepPeerNotFoundError,
+)
+from miniet.raft.messages import LOCAL_MESSAGE_TYPES, RESPONSE_MESSAGE_TYPES, ReadState
 from miniet.raft.proposals import applied_to
-from miniet.raft.storage_messages import stable_to
 from tests.unit.raft.member import Disk, Member
 
 
@@ -56,7 +56,7 @@ def test_bootstrap_ready_has_the_first_entry_to_persist_and_apply() -> None:
     assert ready.hard_state == HardState(term=1, commit=1)
     assert ready.soft_state is None
     assert ready.must_sync
-    assert member.node.status().applied == 0
+    assert member.node.statistics().applied == 0
 
 
 def test_node_without_bootstrap_never_campaigns() -> None:
@@ -66,7 +66,6 @@ def test_node_without_bootstrap_never_campaigns() -> None:
     assert not member.node.has_ready()
     assert member.node.status().soft_state.state is StateType.FOLLOWER
     member.node.campaign()
-    assert "WARN 1 is unpromotable and can not campaign" in member.logger.lines
 
 
 def test_bootstrap_with_an_existing_log_is_an_error() -> None:
@@ -101,7 +100,6 @@ def test_unapplied_membership_change_forbids_campaign() -> None:
     member = Member()
     member.node.campaign()
     assert member.node.status().soft_state.state is StateType.FOLLOWER
-    assert "pending configuration changes to apply" in member.logger.lines[-1]
 
 
 def test_vote_is_durable_before_leadership() -> None:
@@ -167,9 +165,8 @@ def test_append_ack_from_an_earlier_term_leaves_entries_unstable() -> None:
     raft = member.node._raft
     applied_to(raft, 1, 0, 0)  # so that it may campaign at once
     member.node.campaign()
-    stable_to(raft, 1, raft.log.last_entry_id(), None)
+    member.node.advance()
     assert member.node.statistics().unstable_entry_count == 1
-    assert "ignored entry appends" in member.logger.lines[-1]
 
 
 def test_ticking_or_campaigning_has_no_effect_on_a_single_node_leader() -> None:
@@ -233,7 +230,6 @@ def test_proposal_without_leader_is_dropped(candidate: bool) -> None:
         member.node.campaign()
     with pytest.raises(ProposalDroppedError, match="raft proposal dropped"):
         member.node.propose(b"a")
-    assert "no leader at term" in member.logger.lines[-1]
     assert member.node.statistics().unstable_entry_count == 0
 
 
@@ -249,30 +245,10 @@ def test_propose_copies_the_data() -> None:
     assert kept[0] is not data
 
 
-def test_proposals_beyond_uncommitted_limit_are_dropped() -> None:
-    member = Member(uncommitted_bytes_max=10).elect()
-    member.node.propose(b"x" * 100)  # the first one always passes
-    with pytest.raises(ProposalDroppedError):
-        member.node.propose(b"y")
-    member.node.propose(b"")
-    member.settle()
-    assert member.node.statistics().uncommitted_payload_bytes == 0
-    member.node.propose(b"x" * 6)
-    member.node.propose(b"x" * 4)
-    with pytest.raises(ProposalDroppedError):
-        member.node.propose(b"y")
-    member.settle()
-    member.propose(b"z")
-    assert member.data[-1] == b"z"
-
-
-def test_multi_entry_proposal_is_accepted_or_dropped_as_a_whole() -> None:
-    member = Member(uncommitted_bytes_max=10).elect()
+def test_multi_entry_proposal_is_accepted_as_a_whole() -> None:
+    member = Member().elect()
     several = [Entry(data=b"x" * 6), Entry(data=b"x" * 6)]
     member.node.propose(b"1")
-    with pytest.raises(ProposalDroppedError):
-        member.node.step(Message(MessageType.PROP, entries=several))
-    member.settle()
     member.node.step(Message(MessageType.PROP, entries=several))
     member.settle()
     assert member.data == [b"1", b"x" * 6, b"x" * 6]
@@ -394,9 +370,6 @@ def test_read_without_leader_is_dropped() -> None:
     member.settle()
     member.node.read_index(b"ctx")
     assert not member.node.has_ready()
-    assert member.logger.lines[-1] == (
-        "INFO 1 no leader at term 1; dropping index reading msg"
-    )
 
 
 # Membership
@@ -434,23 +407,6 @@ def test_conf_change_becomes_an_empty_entry_while_another_is_pending() -> None:
     first, second = member.applied[-2:]
     assert first.type == EntryType.CONF_CHANGE
     assert (second.type, second.data) == (EntryType.NORMAL, b"")
-    assert (
-        "INFO 1 ignoring conf change transition:ConfChangeTransitionAuto"
-        " changes:{type:ConfChangeUpdateNode node_id:1} at config voters=(1):"
-        " possible unapplied conf change at index 3 (applied to 2)"
-    ) in member.logger.lines
-    member.node.propose_conf_change(change)
-    member.settle()
-    assert member.applied[-1].type == EntryType.CONF_CHANGE
-
-
-def test_dropped_conf_change_does_not_block_later_conf_changes() -> None:
-    member = Member(uncommitted_bytes_max=1).elect()
-    change = ConfChange(1, ConfChangeType.UPDATE_NODE, 1)
-    member.node.propose(b"full")
-    with pytest.raises(ProposalDroppedError):
-        member.node.propose_conf_change(change)
-    member.settle()
     member.node.propose_conf_change(change)
     member.settle()
     assert member.applied[-1].type == EntryType.CONF_CHANGE
@@ -460,6 +416,14 @@ def test_malformed_conf_change_is_rejected() -> None:
     member = Member().elect()
     entry = Entry(type=EntryType.CONF_CHANGE, data=b"\xff")
     with pytest.raises(ValueError, match="varint"):
+        member.node.step(Message(MessageType.PROP, entries=[entry]))
+    assert not member.node.has_ready()
+
+
+def test_joint_conf_change_is_rejected() -> None:
+    member = Member().elect()
+    entry = Entry(type=EntryType.CONF_CHANGE_V2, data=b"\x08\x01")
+    with pytest.raises(ValueError, match="joint"):
         member.node.step(Message(MessageType.PROP, entries=[entry]))
     assert not member.node.has_ready()
 
@@ -488,7 +452,7 @@ def test_restart_replays_only_entries_after_the_applied_index() -> None:
     member = Member().elect()
     member.propose(b"a", b"b", b"c")
     member = Member(member.disk, applied=4)
-    assert member.node.status().applied == 4
+    assert member.node.statistics().applied == 4
     member.settle()
     assert member.data == [b"c"]
 
@@ -558,7 +522,7 @@ def test_node_with_a_pending_snapshot_neither_campaigns_nor_applies_entries() ->
     assert ready.committed_entries == []
     member.storage.apply_snapshot(ready.snapshot)
     member.node.advance()
-    assert member.node.status().applied == 9
+    assert member.node.statistics().applied == 9
     assert log.unstable.snapshot is None
 
 
@@ -593,29 +557,6 @@ def test_statistics_track_payload_bytes_from_proposal_to_apply() -> None:
     assert member.node.statistics().uncommitted_payload_bytes == 30
 
 
-def test_first_election_logs_the_same_lines_as_etcd() -> None:
-    member = Member().elect()
-    assert member.logger.lines == [
-        "INFO 1 switched to configuration voters=()",
-        "INFO 1 became follower at term 0",
-        "INFO newRaft 1 [peers: [], term: 0, commit: 0, applied: 0,"
-        " lastindex: 0, lastterm: 0]",
-        "INFO 1 became follower at term 1",
-        "INFO 1 switched to configuration voters=(1)",
-        "INFO 1 switched to configuration voters=(1)",
-        "INFO 1 is starting a new election at term 1",
-        "INFO 1 became candidate at term 2",
-        "INFO 1 received MsgVoteResp from 1 at term 2",
-        "INFO 1 has received 1 MsgVoteResp votes and 0 vote rejections",
-        "INFO 1 became leader at term 2",
-    ]
-
-
-def test_member_ids_are_logged_in_hex() -> None:
-    member = Member(id=0x8E9E05C52164694D).elect()
-    assert member.logger.lines[-1] == "INFO 8e9e05c52164694d became leader at term 2"
-
-
 def test_repr_shows_sizes_on_one_line() -> None:
     member = Member().elect()
     member.propose(b"secret")
@@ -630,15 +571,10 @@ def test_repr_shows_sizes_on_one_line() -> None:
         {"id": 0},
         {"id": 1 << 64},
         {"election_ticks": 1},
-        {"ready_committed_bytes_max": 0},
         {"applied": -1},
-        {"uncommitted_bytes_max": -1},
+        {"ready_committed_bytes_max": 0},
         {"message_bytes_max": -1},
-        {"heartbeat_ticks": 0},
-        {"heartbeat_ticks": 10},
         {"inflight_messages_max": 0},
-        {"inflight_bytes_max": 1},
-        {"lease_based_reads": True},
     ],
 )
 def test_invalid_raft_config_is_rejected(wrong: dict[str, int]) -> None:
@@ -659,7 +595,7 @@ def test_proposed_entry_contains_the_encoded_conf_change() -> None:
 
 def test_older_conf_change_does_not_override_the_voters_of_a_pending_snapshot() -> None:
     member = Member().elect()
-    newer = ConfState((1, 2), voters_outgoing=(1, 2, 3))
+    newer = ConfState((1, 2, 3))
     member.node._raft.become_follower(3, 2)
     snapshot = Snapshot(9, 3, newer)
     member.node.step(Message(MessageType.SNAP, sender=2, term=3, snapshot=snapshot))

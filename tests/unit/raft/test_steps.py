@@ -15,6 +15,7 @@ from miniet.raft import (
 from miniet.raft.raft import TRANSITIONS, Raft
 from miniet.raft.steps import LEADER_STEPS, STEPS, step
 from tests.conformance.raft.network import make_raft, sent
+from tests.conformance.raft.wording import progress_text
 from tests.support.invariants import check_invariants
 
 ROLES = tuple(StateType)
@@ -36,9 +37,9 @@ def node_in(role: StateType) -> Raft:
 
 def seen(raft: Raft) -> tuple[object, ...]:
     """Return all that a message may change."""
-    progress = tuple(map(str, raft.progress.values()))
+    progress = tuple(map(progress_text, raft.progress.values()))
     return (
-        *(raft.state, raft.term, raft.vote, raft.lead, raft.log.describe()),
+        *(raft.state, raft.term, raft.vote, raft.lead, repr(raft.log)),
         *(progress, dict(raft.votes), len(raft.messages)),
         len(raft.messages_after_append),
         len(raft.read_states),

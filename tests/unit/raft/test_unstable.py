@@ -11,44 +11,20 @@ from miniet.raft import Entry, RaftInvariantError, Snapshot
 from miniet.raft.log_slice import EntryId
 from miniet.raft.unstable import Unstable
 from tests.support.invariants import check_invariants
-from tests.unit.raft.member import RecordingLogger
 
 
-def _filled() -> tuple[Unstable, RecordingLogger]:
-    logger = RecordingLogger()
-    unstable = Unstable(5, logger)
+def _filled() -> Unstable:
+    unstable = Unstable(5)
     unstable.truncate_and_append([Entry(1, i, data=b"xyz") for i in (5, 6, 7)])
-    return unstable, logger
+    return unstable
 
 
-@pytest.mark.parametrize(
-    ("entry_id", "line"),
-    [
-        (EntryId(1, 9), "INFO entry at index 9 missing from unstable log; ignoring"),
-        (EntryId(1, 4), "INFO entry at index 4 matched unstable snapshot; ignoring"),
-        (
-            EntryId(2, 6),
-            "INFO entry at (index,term)=(6,2) mismatched with"
-            " entry at (6,1) in unstable log; ignoring",
-        ),
-    ],
-)
-def test_stable_to_ignores_replaced_entries(entry_id: EntryId, line: str) -> None:
-    unstable, logger = _filled()
+@pytest.mark.parametrize("entry_id", [EntryId(1, 9), EntryId(1, 4), EntryId(2, 6)])
+def test_stable_to_ignores_replaced_entries(entry_id: EntryId) -> None:
+    unstable = _filled()
     unstable.snapshot = Snapshot(4, 1)
     unstable.stable_to(entry_id)
-    assert logger.lines == [line]
     assert (unstable.offset, len(unstable.entries)) == (5, 3)
-
-
-def test_overwriting_is_logged() -> None:
-    unstable, logger = _filled()
-    unstable.truncate_and_append([Entry(2, 6)])
-    unstable.truncate_and_append([Entry(3, 4)])
-    assert logger.lines == [
-        "INFO truncate the unstable entries before index 6",
-        "INFO replace the unstable entries from index 4",
-    ]
 
 
 def test_append_copies_the_list() -> None:
@@ -60,7 +36,7 @@ def test_append_copies_the_list() -> None:
 
 
 def test_append_does_not_change_a_returned_list() -> None:
-    unstable, _ = _filled()
+    unstable = _filled()
     handed_out = unstable.next_entries()
     unstable.accept_in_progress()
     unstable.truncate_and_append([Entry(1, 8)])
@@ -71,7 +47,7 @@ def test_append_does_not_change_a_returned_list() -> None:
 @pytest.mark.parametrize(("lo", "hi"), [(6, 5), (4, 6), (6, 9)])
 def test_slice_out_of_bounds_is_an_error(lo: int, hi: int) -> None:
     with pytest.raises(RaftInvariantError):
-        _filled()[0].slice(lo, hi)
+        _filled().slice(lo, hi)
 
 
 def test_snapshot_is_dropped_when_it_is_stable() -> None:

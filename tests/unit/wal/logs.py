@@ -6,6 +6,7 @@ from pathlib import Path
 
 from miniet.raft.messages import Entry, EntryType, HardState
 from miniet.wal import Wal
+from tests.support.invariants import check_invariants
 
 METADATA = bytes.fromhex("08cdd2918bd2b881cf8e0110e5b9b2a8bc99bfb09601")
 NODE = 0x8E9E05C52164694D
@@ -35,7 +36,7 @@ def write_log(
     for batch in batches:
         wal.append(state(batch[0].index - 1), batch)
         wal.flush(sync=False)
-        wal._check()
+        check_invariants(wal)
     wal.close()
 
 

@@ -4,14 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from miniet.wal import (
-    TornWriteError,
-    Wal,
-    WalDamagedError,
-    WalLockedError,
-    WalSnapshot,
-    repair,
-)
+from miniet.wal import TornWriteError, Wal, WalDamagedError, WalSnapshot, repair
+from miniet.wal.errors import WalLockedError
+from tests.support.invariants import check_invariants
 from tests.unit.wal.logs import entries, last_segment, overwrite, state, write_log
 
 START = WalSnapshot()
@@ -46,7 +41,7 @@ def test_repair_truncates_after_the_last_good_record(directory: Path) -> None:
     wal, contents = Wal.open(directory, START, sync=False)
     assert contents.entries == entries(1, 3) + entries(4, 1, size=2000)
     wal.append(state(4), entries(5, 1))
-    wal._check()
+    check_invariants(wal)
     wal.close()
     _, contents = Wal.open(directory, START)
     assert contents.entries[4:] == entries(5, 1)

@@ -6,7 +6,8 @@ from unittest.mock import patch
 
 import pytest
 
-from miniet.wal import WalLockedError, WalMissingError
+from miniet.wal import WalMissingError
+from miniet.wal.errors import WalLockedError
 from miniet.wal.segment import (
     SegmentFile,
     SegmentName,

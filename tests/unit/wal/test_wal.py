@@ -15,17 +15,20 @@ from hypothesis import strategies as st
 from miniet.errors import InvariantError
 from miniet.raft.messages import ConfState, Entry, EntryType, HardState
 from miniet.wal import (
-    SnapshotNotFoundError,
     Wal,
     WalContents,
-    WalExistsError,
-    WalFailedError,
-    WalLockedError,
     WalMissingError,
     WalSnapshot,
     read_log,
     valid_snapshots,
 )
+from miniet.wal.errors import (
+    SnapshotNotFoundError,
+    WalExistsError,
+    WalFailedError,
+    WalLockedError,
+)
+from tests.support.invariants import check_invariants
 from tests.support.kill_points import KillPoints
 from tests.unit.wal.logs import (
     METADATA,
@@ -54,10 +57,10 @@ def create(directory: Path, **options: Any) -> Wal:
 def reopen(
     wal: Wal, at: WalSnapshot = START, **options: Any
 ) -> tuple[Wal, WalContents]:
-    wal._check()
+    check_invariants(wal)
     wal.close()
     wal, contents = Wal.open(wal._directory, at, **{"sync": False, **options})
-    wal._check()
+    check_invariants(wal)
     return wal, contents
 
 
@@ -87,7 +90,7 @@ def test_values_of_all_sizes_are_read_back_from_one_write(directory: Path) -> No
         for index, size in enumerate(sizes, 1)
     ]
     wal.append(HardState(1, 0, 0), written)
-    wal._check()
+    check_invariants(wal)
     wal.flush(sync=False)
     wal, contents = reopen(wal)
     assert contents.entries == written
@@ -167,7 +170,7 @@ def test_append_buffers_without_writing_to_the_file(directory: Path) -> None:
     wal.append(state(0), entries(1, 3))
     assert last_segment(directory).read_bytes() == before
     assert wal.statistics().pending_bytes > 0
-    wal._check()
+    check_invariants(wal)
     wal.flush(sync=False)
     assert wal.statistics().pending_bytes == 0
     wal.close()
@@ -210,7 +213,7 @@ def test_segment_is_rotated_after_the_flush_that_fills_it(directory: Path) -> No
     wal = create(directory, segment_bytes=1000)
     wal.append(state(0), entries(1, 20))
     wal.flush(sync=False)
-    wal._check()
+    check_invariants(wal)
     assert sorted(os.listdir(directory)) == [
         "0000000000000000-0000000000000000.wal",
         "0000000000000001-0000000000000015.wal",
@@ -287,7 +290,7 @@ def test_rotation_after_reopen_carries_over_the_hard_state(directory: Path) -> N
     wal.append(None, entries(3, 20))
     wal.flush(sync=False)
     wal.save_snapshot(22, 2)
-    wal._check()
+    check_invariants(wal)
     wal.close()
     assert read_log(directory, WalSnapshot(22, 2)).hard_state == state(0)
 
@@ -375,10 +378,10 @@ def test_release_to_keeps_the_segments_needed_to_restart_at_the_index(
     assert wal.statistics().first_segment.endswith("0000.wal")
     wal.release_to(35)
     assert wal.statistics().first_segment.endswith("001f.wal")
-    wal._check()
+    check_invariants(wal)
     wal.release_to(1000)
     assert wal.statistics().segment_count == 1
-    wal._check()
+    check_invariants(wal)
     wal.close()
 
 
@@ -429,7 +432,7 @@ def test_append_rejects_input_that_would_make_the_wal_unreadable(
     with pytest.raises(InvariantError):
         wal.append(hard_state, batch)
     assert wal.statistics() == before
-    wal._check()
+    check_invariants(wal)
     wal.close()
 
 
@@ -527,7 +530,7 @@ def test_any_sequence_of_saves_round_trips(
         elif step == "open":
             wal, contents = reopen(wal, segment_bytes=600)
             assert (contents.hard_state, contents.entries) == (current, log)
-        wal._check()
+        check_invariants(wal)
     wal.close()
     assert set(valid_snapshots(wal._directory)) == {
         known for known in snapshots if known.index <= current.commit
@@ -551,7 +554,7 @@ def test_segment_is_rotated_as_soon_as_its_size_is_reached(
     wal = create(directory, segment_bytes=size + spare)
     wal.append(state(0), entries(1, 3))
     wal.flush(sync=False)
-    wal._check()
+    check_invariants(wal)
     assert wal.statistics().cut_count == (1 if spare <= 0 else 0)
     wal.close()
 

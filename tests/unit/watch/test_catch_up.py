@@ -3,10 +3,11 @@ from random import Random
 
 from miniet.common.steps import finish
 from miniet.mvcc import Event, EventType
-from miniet.watch import WatchCreate, Watcher
+from miniet.watch import WatchCreate
 from miniet.watch.catch_up import CatchUp
 from miniet.watch.outbox import Outbox
 from miniet.watch.undelivered import Undelivered
+from miniet.watch.watcher import Watcher
 
 OUTBOX = Outbox(Undelivered(), lambda: None, responses_max=1, controls_max=1)
 

@@ -2,7 +2,9 @@ import pytest
 
 from miniet.errors import InvariantError
 from miniet.mvcc import Event, EventType
-from miniet.watch import STREAM_WATCH_ID, EventBatch, WatchEvent, WatchResponse
+from miniet.watch import EventBatch, WatchResponse
+from miniet.watch.event_batch import WatchEvent
+from miniet.watch.messages import STREAM_WATCH_ID
 from miniet.watch.outbox import Outbox, QueuedEvents
 from miniet.watch.undelivered import Undelivered
 from tests.support.invariants import check_invariants

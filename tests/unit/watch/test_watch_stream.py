@@ -4,13 +4,10 @@ import pytest
 
 from miniet.mvcc import Event, EventType
 from miniet.releases import release_of
-from miniet.watch import (
-    CancelReason,
-    EventBatch,
-    WatchEvent,
-    WatchStreamClosedError,
-    previous_pairs,
-)
+from miniet.watch import EventBatch, previous_pairs
+from miniet.watch.errors import WatchStreamClosedError
+from miniet.watch.event_batch import WatchEvent
+from miniet.watch.messages import CancelReason
 from tests.support.watch_rig import Client, Rig
 
 
@@ -478,32 +475,6 @@ def test_progress_tick_is_skipped_when_the_buffer_is_full() -> None:
     rig.watch.step_progress()
     client.read()
     assert client.progress == []
-
-
-def test_taking_responses_stops_at_the_byte_limit(rig: Rig) -> None:
-    client = rig.client()
-    for _ in range(6):
-        client.create(b"a")
-    client.read()
-    rig.put(b"a", bytes(1000))
-    rig.put(b"a", bytes(1000))
-    # The fourth of six alike goes beyond; then what is left, of the next change too.
-    taken = [client.stream.take(100, 3500), client.stream.take(100)]
-    ids = [[r.watch_id for r in responses] for responses in taken]
-    assert ids == [[0, 1, 2, 3], [4, 5, 0, 1, 2, 3, 4, 5]]
-    rig.check()
-
-
-def test_prev_kv_counts_towards_the_byte_limit_when_taking_responses(rig: Rig) -> None:
-    client = rig.client()
-    for _ in range(3):
-        client.create(b"a", prev_kv=True)
-    client.read()
-    for value in (b"", bytes(1000), b""):
-        rig.put(b"a", value)
-    # Three small ones and a large one, large ones, small ones after a large one.
-    taken = [client.stream.take(100, 500) for _ in range(6)]
-    assert [len(responses) for responses in taken] == [4, 1, 1, 1, 1, 1]
 
 
 def test_fragments_of_identical_watchers_are_not_interleaved() -> None:

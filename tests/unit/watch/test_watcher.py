@@ -3,16 +3,11 @@ from itertools import product
 import pytest
 
 from miniet.mvcc import Event, EventType
-from miniet.watch import (
-    TRANSITIONS,
-    WatchCreate,
-    Watcher,
-    WatcherChange,
-    WatcherState,
-    WatcherStateError,
-)
+from miniet.watch import WatchCreate
+from miniet.watch.errors import WatcherStateError
 from miniet.watch.outbox import Outbox
 from miniet.watch.undelivered import Undelivered
+from miniet.watch.watcher import TRANSITIONS, Watcher, WatcherChange, WatcherState
 
 NEW, SYNCED, UNSYNCED, VICTIM, COMPACTED, CANCELED = WatcherState
 

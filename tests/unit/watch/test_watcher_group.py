@@ -6,9 +6,11 @@ from hypothesis import strategies as st
 
 from miniet.errors import InvariantError
 from miniet.testing.model import in_range
-from miniet.watch import WatchCreate, Watcher, WatcherGroup
+from miniet.watch import WatchCreate
 from miniet.watch.outbox import Outbox
 from miniet.watch.undelivered import Undelivered
+from miniet.watch.watcher import Watcher
+from miniet.watch.watcher_group import WatcherGroup
 from tests.support.invariants import check_invariants
 
 OUTBOX = Outbox(Undelivered(), lambda: None, responses_max=1, controls_max=1)

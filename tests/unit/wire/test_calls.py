@@ -5,14 +5,8 @@ from sys import getrefcount
 
 import pytest
 
-from miniet.wire import (
-    CallAborted,
-    CallStarted,
-    ErrorCode,
-    Limits,
-    MessageReceived,
-    RequestEnded,
-)
+from miniet.wire import CallAborted, CallStarted, Limits, MessageReceived, RequestEnded
+from miniet.wire.errors import ErrorCode
 from tests.support.http2 import DATA, frame, message
 from tests.support.wire_clients import H2Client, RawClient, call
 

@@ -5,7 +5,8 @@ from itertools import pairwise
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from miniet.wire import PREFACE, Connection, Event, Limits
+from miniet.wire import Connection, Event, Limits
+from miniet.wire.connection import PREFACE
 from tests.support.http2 import END_HEADERS, SETTINGS, frame, message
 from tests.support.wire_clients import CALL, Answer, answers, block, call
 

@@ -1,6 +1,7 @@
 """Room in both directions: what is sent, what is kept, what is given back."""
 
-from miniet.wire import ErrorCode, Limits
+from miniet.wire import Limits
+from miniet.wire.errors import ErrorCode
 from tests.support.http2 import (
     DATA,
     END_HEADERS,

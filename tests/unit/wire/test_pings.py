@@ -2,7 +2,8 @@
 
 import pytest
 
-from miniet.wire import CallStarted, ErrorCode, Limits
+from miniet.wire import CallStarted, Limits
+from miniet.wire.errors import ErrorCode
 from tests.support.http2 import ACK, GOAWAY, PING, frame
 from tests.support.wire_clients import RawClient, call
 

@@ -9,7 +9,9 @@ from dataclasses import dataclass
 
 import pytest
 
-from miniet.wire import CallAborted, CallStarted, ConnectionEnded, ErrorCode, Limits
+from miniet.wire import CallAborted, CallStarted, Limits
+from miniet.wire.errors import ErrorCode
+from miniet.wire.events import ConnectionEnded
 from tests.support.http2 import (
     ACK,
     CONTINUATION,

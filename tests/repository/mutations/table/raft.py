@@ -41,19 +41,13 @@ MUTATIONS = (
         old="        self.send(Message(MessageType.APP_RESP, self.id, index=index))\n",
         new="        self.log.commit_to(index)\n",
     ),
-    _raft(
-        name="raft/uncommitted-limit",
-        breaks="the limit of uncommitted bytes holds nothing back",
-        old="if self.uncommitted_bytes + payload > limit:",
-        new="if payload > limit:",
-    ),
     _raw_node(
         name="raft/vote-before-durable",
         breaks="a node leads before its vote is on the disk",
-        old="                is_own = message.to == raft.id\n",
-        new="                is_own = message.to == raft.id\n"
-        "                if is_own and message.type == 6:\n"
-        "                    step(raft, message)\n",
+        old="            is_own = message.to == raft.id\n",
+        new="            is_own = message.to == raft.id\n"
+        "            if is_own and message.type == 6:\n"
+        "                step(raft, message)\n",
     ),
     _raw_node(
         name="raft/must-sync",
@@ -97,8 +91,8 @@ MUTATIONS = (
         name="raft/read-index-alone",
         breaks="a leader that was replaced answers reads",
         tests=(_CASES + "test_raft_cases.py",),
-        old="raft.config.lease_based_reads or",
-        new="raft.config or",
+        old="raft.conf_state.voters == (raft.id,)",
+        new="raft.config",
     ),
     Mutation(
         name="raft/two-changes",
@@ -121,12 +115,6 @@ MUTATIONS = (
         breaks="half of the voters commit an entry",
         old="(len(indexes) - 1) // 2",
         new="len(indexes) // 2",
-    ),
-    _quorum(
-        name="raft/one-majority-of-two",
-        breaks="a joint change needs no majority of the outgoing voters",
-        old="min(index, _majority_index(outgoing, acknowledged)) if outgoing",
-        new="index if outgoing",
     ),
     _log(
         name="raft/commit-goes-back",
@@ -180,8 +168,8 @@ MUTATIONS = (
     _unstable(
         name="raft/unstable-term",
         breaks="a report of an old term makes replaced entries durable",
-        old="        if term != last.term:\n",
-        new="        if term < 0:\n",
+        old="self.maybe_term(last.index) != last.term",
+        new="self.maybe_term(last.index) is None",
     ),
     _unstable(
         name="raft/unstable-count",

@@ -24,9 +24,8 @@ COUNTS = Counts(**{spec.name: n for n, spec in enumerate(fields(Counts))})
 GAUGES = MemoryGauges(COUNTS, 4096, True, TRACED, 1234.5)
 
 
-def samples(gauges: MemoryGauges | None) -> dict[tuple[str, ...], float]:
-    collector = MemoryCollector()
-    collector.gauges = gauges
+def samples(gauges: MemoryGauges) -> dict[tuple[str, ...], float]:
+    collector = MemoryCollector(gauges)
     return {
         (sample.name, *sample.labels.values()): sample.value
         for family in collector.collect()
@@ -48,8 +47,7 @@ def test_item_count_gauges_export_no_byte_sizes() -> None:
 
 
 def test_every_metric_family_has_help_text_and_the_name_prefix() -> None:
-    collector = MemoryCollector()
-    collector.gauges = GAUGES
+    collector = MemoryCollector(GAUGES)
     families = list(collector.collect())
     assert len({family.name for family in families}) == len(families) == 6
     for family in families:
@@ -74,4 +72,3 @@ def test_unknown_values_are_omitted() -> None:
         "miniet_memory_booked_bytes",
         "miniet_memory_booked_timestamp_seconds",
     }
-    assert samples(None) == {}

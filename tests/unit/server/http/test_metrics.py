@@ -11,7 +11,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from miniet.server.http.histograms import go_number
 from miniet.server.http.metric_table import ROWS, MemberStatistics, MetricSources
-from miniet.server.http.metrics import EtcdCollector, Metrics
+from miniet.server.http.metrics import EtcdCollector, render
 from miniet.server.rpc.recorders import CallCounters, CallMetrics, Durations
 from miniet.server.rpc.rpc_errors import Code
 from miniet.server.rpc.statistics import NetworkStatistics
@@ -19,6 +19,7 @@ from miniet.server.rpc.statistics import NetworkStatistics
 # Where the records behind the paths of ROWS are defined.
 RECORDS = {
     "member": ("miniet.server.http.metric_table", "MemberStatistics"),
+    "engine": ("miniet.engine.statistics", "EngineStatistics"),
     "raft": ("miniet.raft", "RaftStatistics"),
     "store": ("miniet.mvcc", "StoreStatistics"),
     "backend": ("miniet.backend", "BackendStatistics"),
@@ -39,10 +40,12 @@ class Scene:
         self.scrape_count = 0
         self.durations = Durations()
         self.call_metrics = CallMetrics()
-        collector = EtcdCollector(
+        self.collector = EtcdCollector(
             self.statistics, self.durations, self.call_metrics, extensive=extensive
         )
-        self.metrics = Metrics(collector)
+
+    def render(self) -> bytes:
+        return render(self.collector)
 
     def statistics(self) -> MetricSources:
         self.scrape_count += 1
@@ -58,13 +61,8 @@ class Scene:
             cluster_version="3.4",
             has_leader=True,
             is_leader=True,
-            leader_changes_total=1,
-            proposals_pending_count=2,
-            proposals_failed_total=3,
-            slow_applies_total=4,
             health_successes_total=7,
             health_failures_total=8,
-            quota_bytes=2147483648,
         )
         network = NetworkStatistics()
         return MetricSources(
@@ -72,7 +70,7 @@ class Scene:
         )
 
     def samples(self) -> Samples:
-        text = self.metrics.render().decode()
+        text = self.render().decode()
         return {
             (sample.name, frozenset(sample.labels.items())): sample.value
             for family in text_string_to_metric_families(text)
@@ -93,7 +91,6 @@ def test_every_metric_is_exported_under_its_etcd_name() -> None:
     assert samples["etcd_server_is_learner", label()] == 0
     # The page has no `_total`: the parser wants it in the name of a counter.
     assert samples["etcd_server_health_success_total", label()] == 7
-    assert samples["etcd_server_quota_backend_bytes", label()] == 2147483648
 
 
 @pytest.mark.parametrize("component", RECORDS)
@@ -109,13 +106,13 @@ def test_metric_table_refers_only_to_existing_fields(component: str) -> None:
 
 
 def test_no_name_is_used_twice() -> None:
-    lines = Scene(extensive=True).metrics.render().decode().splitlines()
+    lines = Scene(extensive=True).render().decode().splitlines()
     names = [line.split()[2] for line in lines if line.startswith("# TYPE ")]
     assert len(names) == len(set(names))
 
 
 def test_metric_types_match_etcd_regardless_of_the_name_suffix() -> None:
-    lines = Scene().metrics.render().decode().splitlines()
+    lines = Scene().render().decode().splitlines()
     assert "# TYPE etcd_server_proposals_committed_total gauge" in lines
     assert "# TYPE etcd_disk_wal_write_bytes_total gauge" in lines
     assert "# TYPE etcd_mvcc_put_total counter" in lines
@@ -166,7 +163,7 @@ def test_numbers_are_written_as_go_writes_them(text: str) -> None:
 
 
 def test_integers_are_written_without_a_decimal_point() -> None:
-    page = Scene().metrics.render().decode()
+    page = Scene().render().decode()
     assert re.search(r"^etcd_server_has_leader 1$", page, re.MULTILINE)
     assert not re.search(r"\.0$", page, re.MULTILINE)
 
@@ -220,7 +217,7 @@ def test_traffic_is_shown_in_bytes_and_by_client_version() -> None:
 def test_scrape_collects_statistics_exactly_once() -> None:
     scene = Scene()
     assert scene.scrape_count == 0
-    scene.metrics.render()
+    scene.render()
     assert scene.scrape_count == 1
 
 

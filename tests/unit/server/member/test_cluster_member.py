@@ -12,7 +12,7 @@ from miniet.common.schema import META_BUCKET
 from miniet.common.steps import step_items
 from miniet.embedded.cluster.ports import free_ports
 from miniet.engine import Engine
-from miniet.peer import Identity, encode_message, encode_snapshot_head
+from miniet.peer import Identity, encode_framed, encode_message
 from miniet.raft import ConfState, Message, MessageType, Snapshot
 from miniet.server.member.cluster_member import ClusterMember
 from miniet.server.peers.client import request
@@ -74,7 +74,7 @@ class Follower:
         if database is None:
             path, body = "/raft", encode_message(message)
         else:
-            path, body = "/raft/snapshot", encode_snapshot_head(message) + database
+            path, body = "/raft/snapshot", encode_framed(message) + database
         headers = self._leader.request_headers()
         head, _ = await request(self._url, None, "POST", path, headers, body)
         return head.status

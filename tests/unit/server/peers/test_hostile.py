@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from miniet.peer import Identity, encode_message, encode_snapshot_head
+from miniet.peer import Identity, encode_framed, encode_message
 from miniet.raft import Message, MessageType, RaftInvariantError, Snapshot
 from miniet.server.peers.pages import MESSAGE_BYTES_MAX
 from tests.support.raft_member import wait_until
@@ -69,7 +69,7 @@ REQUESTS: dict[str, tuple[bytes, bytes]] = {
         b"400 Bad Request|wrong raft message type\n",
     ),
     "snapshot for another": (
-        ask("POST /raft/snapshot", encode_snapshot_head(FOR_ANOTHER)),
+        ask("POST /raft/snapshot", encode_framed(FOR_ANOTHER)),
         b"500 Internal Server Error|error processing raft message\n",
     ),
     "endless snapshot message": (

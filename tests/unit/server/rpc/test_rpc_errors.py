@@ -126,7 +126,6 @@ ROWS: list[tuple[RequestError, int, str]] = [
     ),
     (engine.NoLeaderError(), 14, "etcdserver: no leader"),
     (engine.NotLeaderError(), 9, "etcdserver: not leader"),
-    (engine.NotCapableError(), 14, "etcdserver: not capable"),
     (engine.StoppedError(), 14, "etcdserver: server stopped"),
     (engine.RequestTimeoutError(), 14, "etcdserver: request timed out"),
     (
@@ -184,13 +183,9 @@ def test_unmapped_error_becomes_unknown_with_its_own_message() -> None:
     assert status_of(InvariantError("why"), OLD) == Status(Code.UNKNOWN, "why")
 
 
-@pytest.mark.parametrize(
-    "kind", [engine.NotCapableError, engine.NotSupportedForLearnerError]
-)
-def test_etcd_3_6_returns_failed_precondition_for_capability_and_learner_errors(
-    kind: type[RequestError],
-) -> None:
-    old, new = (status_of(kind(), release_of(name)) for name in ("3.5", "3.6"))
+def test_etcd_3_6_returns_failed_precondition_for_the_learner_error() -> None:
+    error = engine.NotSupportedForLearnerError()
+    old, new = (status_of(error, release_of(name)) for name in ("3.5", "3.6"))
     assert (old.code, new.code) == (Code.UNAVAILABLE, Code.FAILED_PRECONDITION)
     assert old.message == new.message
 

@@ -10,7 +10,8 @@ from miniet.mvcc import RangeResult
 from miniet.pb import kv_pb2, rpc_pb2
 from miniet.server.services import convert
 from miniet.server.services.convert import Headers
-from miniet.watch import STREAM_WATCH_ID, WatchResponse
+from miniet.watch import WatchResponse
+from miniet.watch.messages import STREAM_WATCH_ID
 
 CLUSTER_ID, MEMBER_ID, TERM = 2**64 - 1, 2**63, 7
 HEADERS = Headers(CLUSTER_ID, MEMBER_ID)
