@@ -244,7 +244,8 @@ class _Check:
                 f"the cache did not follow {write!r:.200}, which the history lacks and "
                 f"the check supplied: {error!r:.200}. Either the cache has a bug, or "
                 f"the history needs two keys in {_range_text(interval)}, a second "
-                "value for one of them, and a delete"
+                "value for one of them, and a delete. If another watcher of the "
+                "application follows that range, connect it to the server's endpoint"
             ) from error
 
     # ---- the outages that every watcher of the cache goes through
