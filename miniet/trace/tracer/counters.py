@@ -36,7 +36,7 @@ minimum rise of that gauge between two such samples."""
 
 
 class Counters:
-    """Tracks a member's events and levels; implements `Sampled` for the sampler.
+    """Tracks a member's events and levels for the `Sampler`.
 
     A level is a gauge that is cheap to read, such as the number of watchers.
 

@@ -24,7 +24,6 @@ from collections import Counter
 from collections.abc import Mapping
 from threading import Lock, get_ident
 from time import thread_time
-from typing import Protocol
 
 from miniet.clock import monotonic
 from miniet.common.units import KIB, MIB
@@ -37,6 +36,7 @@ from miniet.memory.estimate import error_bytes_max, estimated_bytes
 from miniet.trace.data.marks import DEFRAGMENTATION, RESPONSE, Mark
 from miniet.trace.data.peak import DESIRED, REQUIRED, Bounds, Peak
 from miniet.trace.data.samples import FILE, HEAP, IN_USE, MAPPED, Sample, Samples
+from miniet.trace.tracer.counters import Counters
 
 TICK_S = 0.1
 _STEP_SHARE, _STEP_BYTES = 0.02, 32 * KIB
@@ -63,25 +63,6 @@ _TEMPORARY = (Component.BACKEND, Component.ENGINE, Component.WAL, _SERVER, _WATC
 _ROWS = {component: component.label for component in Component}
 
 
-class Sampled(Protocol):
-    """What a `Sampler` needs from the server; `counters.Counters` implements it."""
-
-    has_own_process: bool
-    events: Mapping[str, int]
-    is_idle: bool
-    overlapped_bytes: int
-
-    def poll(self) -> bool: ...
-    def state(self) -> object: ...
-    def counts(self) -> Counts: ...
-    def copied_bytes_total(self) -> int: ...
-    def arriving_bytes(self) -> int: ...
-    def unsent_bytes(self) -> int: ...
-    def streamed_total(self) -> int: ...
-    def holders(self) -> list[Component]: ...
-    def mapped_bytes(self) -> int | None: ...
-
-
 class Sampler:
     """Samples the size of each component over time.
 
@@ -91,7 +72,7 @@ class Sampler:
         start: a traced capture that was just taken.
     """
 
-    def __init__(self, server: Sampled, start: Capture) -> None:
+    def __init__(self, server: Counters, start: Capture) -> None:
         assert start.traced is not None
         self.samples = Samples()
         self.marks: dict[tuple[str, bool], Mark] = {}
