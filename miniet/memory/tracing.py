@@ -35,7 +35,7 @@ FRAME_COUNT = 4
 attribute over 99% of a component's bytes. Three would miss the 6% of a connection's
 bytes that `hpack` allocates."""
 
-_APART_S_MAX = 120.0
+_APART_S_MAX = 120.0  # the forked child is killed after this time
 _READ_BYTES = 1 << 16
 # Values that grpcio reads as false.
 _GRPC_FALSE = {"0", "f", "false", "n", "no"}
@@ -100,10 +100,6 @@ def stop() -> None:
     tracemalloc.stop()
 
 
-def is_tracing() -> bool:
-    return tracemalloc.is_tracing()
-
-
 def read_traced(*, with_snapshot: bool = False) -> Traced:
     """Attribute every traced block to its component, without forking.
 
@@ -116,16 +112,8 @@ def read_traced(*, with_snapshot: bool = False) -> Traced:
     Memory: 150 bytes per block while it runs. Cost: one second per million blocks,
     holding the GIL.
     """
-    return _reading(with_snapshot)()
-
-
-def _reading(with_snapshot: bool) -> Callable[[], Traced]:
-    """Copy the current traces; return a function that analyses them.
-
-    The returned function runs faster if tracing is stopped first.
-    """
     traced, traces = read_sizes()
-    return lambda: with_details(traced, traces if with_snapshot else None)
+    return with_details(traced, traces if with_snapshot else None)
 
 
 def read_sizes() -> tuple[Traced, list[stacks.Trace]]:
@@ -188,9 +176,7 @@ def _sums(
     return {component: sum(map(figure, found)) for component, found in lines.items()}
 
 
-def read_traced_apart(
-    seconds_max: float = _APART_S_MAX, *, with_snapshot: bool = False
-) -> Traced:
+def read_traced_apart(*, with_snapshot: bool = False) -> Traced:
     """Like `read_traced`, but in a forked process. Call this on a worker thread.
 
     Redis saves its data in the same way. Other threads pause only during the fork,
@@ -203,7 +189,6 @@ def read_traced_apart(
     support on. Only miniet's commands turn that support off.
 
     Args:
-        seconds_max: time after which the child is killed.
         with_snapshot: also fill `Traced.packed_snapshot`.
 
     Raises:
@@ -216,7 +201,7 @@ def read_traced_apart(
     receiver, sender = os.pipe()
     try:
         pid = _fork_reader(receiver, sender, with_snapshot)
-        answer = _read_child(pid, receiver, monotonic() + seconds_max)
+        answer = _read_child(pid, receiver, monotonic() + _APART_S_MAX)
     finally:
         os.close(receiver)
     traced: Traced = pickle.loads(answer)
@@ -289,10 +274,11 @@ def _be_the_child(sender: int, with_snapshot: bool) -> NoReturn:
             signal.signal(number, signal.SIG_DFL)
         _close_all_but(sender)
         os.nice(_CHILD_NICENESS)
-        book = _reading(with_snapshot)
+        traced, traces = read_sizes()
         # The traces are copied, and analyzing them is faster with tracing off.
         tracemalloc.stop()
-        answer = memoryview(pickle.dumps(book()))
+        traced = with_details(traced, traces if with_snapshot else None)
+        answer = memoryview(pickle.dumps(traced))
         while answer:
             answer = answer[os.write(sender, answer) :]
         exit_code = 0

@@ -227,7 +227,7 @@ class MemoryReader:
     async def gauges(self) -> MemoryGauges:
         """Read the cheap metrics; traced memory comes from the last capture."""
         process = await in_thread(partial(read_memory, self._path))
-        is_tracing = tracing.is_tracing()
+        is_tracing = tracemalloc.is_tracing()
         return MemoryGauges(
             self._counts(),
             process.mapped_bytes if process else None,
@@ -277,7 +277,7 @@ class MemoryReader:
         process = read_memory(self._path)
         try:
             traced = None
-            if tracing.is_tracing():
+            if tracemalloc.is_tracing():
                 tracing.claim_free_pairs()
                 traced = read_traced()
                 traced = replace(traced, peak_bytes=max(peak_bytes, traced.total_bytes))

@@ -4,6 +4,7 @@ import asyncio
 import http.client
 import json
 import threading
+import tracemalloc
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -13,7 +14,6 @@ from urllib.parse import urlsplit
 import pytest
 
 import miniet
-from miniet.memory import tracing
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.memory.parts import Part
@@ -35,9 +35,9 @@ def config(**settings: Any) -> miniet.Config:
 
 @pytest.fixture(autouse=True)
 def tracing_is_off_before_and_after() -> Iterator[None]:
-    assert not tracing.is_tracing()
+    assert not tracemalloc.is_tracing()
     yield
-    assert not tracing.is_tracing()
+    assert not tracemalloc.is_tracing()
 
 
 @pytest.fixture
@@ -280,7 +280,7 @@ def test_frame_count_above_the_limit_is_rejected(
     refusal = client.refusal("SetTracing", on=True, frame_count=frame_count)
     assert refusal.code == "INVALID_ARGUMENT"
     assert "the limit is 100" in refusal.text
-    assert not tracing.is_tracing()
+    assert not tracemalloc.is_tracing()
 
 
 @pytest.mark.extended
@@ -309,7 +309,7 @@ def test_stopping_a_server_leaves_tracing_on_if_another_server_enabled_it() -> N
             taken = second.capture()
             assert taken.traced is not None
             assert taken.baseline is None  # of the other's tracing it has none
-        assert tracing.is_tracing()
+        assert tracemalloc.is_tracing()
 
 
 @pytest.mark.traced

@@ -55,13 +55,13 @@ def children(monkeypatch: pytest.MonkeyPatch) -> Queue[int]:
 @pytest.fixture
 def permit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """A child reads the traces only when this file exists."""
-    path, reading = tmp_path / "permit", tracing._reading
+    path, reading = tmp_path / "permit", tracing.read_sizes
 
-    def wait_and_read(with_snapshot: bool) -> object:
+    def wait_and_read() -> object:
         wait_until(path.exists, "the permit")
-        return reading(with_snapshot)
+        return reading()
 
-    monkeypatch.setattr(tracing, "_reading", wait_and_read)
+    monkeypatch.setattr(tracing, "read_sizes", wait_and_read)
     return path
 
 
@@ -157,10 +157,11 @@ def test_child_process_closes_inherited_file_descriptors(
 
 @pytest.mark.usefixtures("traced", "permit")
 def test_child_process_that_reads_traces_is_killed_on_timeout(
-    children: Queue[int],
+    children: Queue[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(tracing, "_APART_S_MAX", 0)
     with pytest.raises(TracingError, match=f"signal {signal.SIGKILL.value}"):
-        read_traced_apart(seconds_max=0)
+        read_traced_apart()
     with pytest.raises(ChildProcessError):
         os.waitpid(children.get(timeout=30), os.WNOHANG)
 
@@ -169,8 +170,10 @@ def test_child_process_that_reads_traces_is_killed_on_timeout(
 def test_child_process_can_read_traces_when_sigchld_is_ignored(permit: Path) -> None:
     before = signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     try:
-        with pytest.raises(TracingError, match="exit code 1"):
-            read_traced_apart(seconds_max=0)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(tracing, "_APART_S_MAX", 0)
+            with pytest.raises(TracingError, match="exit code 1"):
+                read_traced_apart()
         permit.touch()
         assert read_traced_apart().frame_count == tracing.FRAME_COUNT
     finally:
@@ -198,7 +201,7 @@ def test_other_threads_keep_running_while_a_child_process_reads_traces(
 
 
 def test_read_traced_raises_tracing_error_when_tracing_is_off() -> None:
-    assert not tracing.is_tracing()
+    assert not tracemalloc.is_tracing()
     for read in (read_traced, read_traced_apart):
         with pytest.raises(TracingError, match="tracing is off"):
             read()
@@ -208,13 +211,13 @@ def test_start_and_stop_are_idempotent() -> None:
     tracing.start(3)
     tracing.start(5)
     since_s = read_traced().since_s
-    assert tracing.is_tracing()
+    assert tracemalloc.is_tracing()
     assert tracemalloc.get_traceback_limit() == 3
     tracing.start()
     assert read_traced().since_s == since_s
     tracing.stop()
     tracing.stop()
-    assert not tracing.is_tracing()
+    assert not tracemalloc.is_tracing()
 
 
 def test_lmdb_statistics_intern_no_new_strings(tmp_path: Path) -> None:
