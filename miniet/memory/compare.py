@@ -101,19 +101,22 @@ def compare(a: Capture, b: Capture) -> Growth:
         notes.append(
             "tracing began after the first capture, so only later growth is shown"
         )
-    components, other_growth_bytes = _traced_growth(before, b.traced)
     if before is not None and b.traced is not None:
         older = untraced_bytes(a)
         freed = untraced_frees(a, b.counts, b.traced.bytes_by_component)
     else:
         older, freed = estimated_bytes(a.counts), dict.fromkeys(Component, 0)
     components = [
-        replace(
-            each,
-            untraced_freed_bytes=freed[each.component],
-            untraced_bytes=older[each.component],
+        ComponentGrowth(
+            component,
+            before.bytes_by_component.get(component, 0) if before else 0,
+            b.traced.bytes_by_component.get(component, 0),
+            line_growth(_lines(before, component), _lines(b.traced, component)),
+            untraced_freed_bytes=freed[component],
+            untraced_bytes=older[component],
         )
-        for each in components
+        for component in Component
+        if b.traced
     ]
     components = [each for each in components if each.lines or each.is_estimated]
     components.sort(key=lambda each: -abs(each.growth_bytes))
@@ -127,7 +130,7 @@ def compare(a: Capture, b: Capture) -> Growth:
         counts=tuple(filter(_is_known, _changes(a.counts, b.counts))),
         process=_changes(a.process, b.process) if a.process and b.process else (),
         components=tuple(components),
-        other_growth_bytes=other_growth_bytes,
+        other_growth_bytes=_other(b.traced) - _other(before) if b.traced else 0,
         notes=tuple(notes),
     )
 
@@ -148,22 +151,8 @@ def _changes(a: object, b: object) -> tuple[Change, ...]:
     return tuple(change for change in changes if change.growth)
 
 
-def _traced_growth(
-    a: Traced | None, b: Traced | None
-) -> tuple[list[ComponentGrowth], int]:
-    if b is None:
-        return [], 0
-    found = [
-        ComponentGrowth(
-            component,
-            a.bytes_by_component.get(component, 0) if a else 0,
-            b.bytes_by_component.get(component, 0),
-            line_growth(_lines(a, component), _lines(b, component)),
-        )
-        for component in Component
-    ]
-    before = a.other_bytes - a.measurement_bytes if a else 0
-    return found, b.other_bytes - b.measurement_bytes - before
+def _other(traced: Traced | None) -> int:
+    return traced.other_bytes - traced.measurement_bytes if traced else 0
 
 
 def untraced_bytes(capture: Capture) -> dict[Component, int]:

@@ -1,7 +1,5 @@
 """Estimates each structure's memory in miniet, and predicts it for etcd."""
 
-from dataclasses import replace
-
 from miniet.memory.capture import Capture
 from miniet.memory.estimate import whole_bytes
 from miniet.memory.inspection.model import Size, Structure
@@ -18,18 +16,16 @@ def sizes(capture: Capture, resident_bytes: int | None) -> dict[Structure, Size]
     """
     counts = capture.counts
     own, in_etcd = whole_bytes(counts), etcd_sizes(capture)
-    found = {
-        each: Size(
-            miniet_bytes=own[ON_HEAP[each.label]], etcd_bytes=in_etcd[each.label]
-        )
-        for each in Structure
-        if each.label in ON_HEAP
-    }
     ranges = ranges_of(capture)
-    for each, size in found.items():
-        if band := ranges.get(ON_HEAP[each.label]):
-            found[each] = replace(
-                size, etcd_bytes_min=band.low, etcd_bytes_max=band.high
+    found = {}
+    for each in Structure:
+        if component := ON_HEAP.get(each.label):
+            band = ranges.get(component)
+            found[each] = Size(
+                miniet_bytes=own[component],
+                etcd_bytes=in_etcd[each.label],
+                etcd_bytes_min=band.low if band else None,
+                etcd_bytes_max=band.high if band else None,
             )
     pages = counts.backend_in_use_bytes if resident_bytes is None else resident_bytes
     found[Structure.BACKEND] = Size(
