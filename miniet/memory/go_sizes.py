@@ -128,20 +128,17 @@ def mixed_bytes(total_bytes: float, count: int) -> int:
 
 
 def next_capacity(
-    capacity: int, needed: int, item_bytes: int, go: Go, has_pointers: bool = False
+    capacity: int, item_bytes: int, go: Go, has_pointers: bool = False
 ) -> int:
-    """Return a slice's new capacity when `append` needs `needed` slots.
+    """Return a full slice's new capacity when `append` adds one item.
 
     Args:
         has_pointers: leave room for the header that an array with pointers can have.
     """
-    wanted = capacity
-    if needed > 2 * capacity:
-        wanted = needed
-    elif capacity < go.doubles_below:
-        wanted = 2 * capacity
-    while wanted < needed:
-        wanted += (wanted + go.growth_offset) // 4
+    if capacity < go.doubles_below:
+        wanted = max(2 * capacity, 1)
+    else:
+        wanted = capacity + (capacity + go.growth_offset) // 4
     size, header = wanted * item_bytes, 0
     if has_pointers and _HEADERLESS_BYTES_MAX < size < go.size_classes[-1]:
         header = go.header_bytes
@@ -182,7 +179,7 @@ class Slices:
 
     def _grown(self, full: int) -> tuple[int, int]:
         item_bytes, go = self._item_bytes, self._go
-        capacity = next_capacity(full, full + 1, item_bytes, go, self._has_pointers)
+        capacity = next_capacity(full, item_bytes, go, self._has_pointers)
         return size_class(item_bytes * capacity, go), capacity
 
 
@@ -201,7 +198,7 @@ def grown_capacity(start: int, count: int, item_bytes: int, go: Go) -> int:
     """
     capacity = start
     while capacity < count:
-        capacity = next_capacity(capacity, capacity + 1, item_bytes, go)
+        capacity = next_capacity(capacity, item_bytes, go)
     return capacity
 
 

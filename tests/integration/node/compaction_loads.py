@@ -149,7 +149,7 @@ class Slice:
             self.items, self.start = self.visible(), 0
             length = len(self.items)
             self.slot_count = next_capacity(
-                length, length + 1, self.item_bytes, go, isinstance(item, Slice)
+                length, self.item_bytes, go, isinstance(item, Slice)
             )
         self.items.append(item)
 

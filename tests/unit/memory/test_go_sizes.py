@@ -73,14 +73,8 @@ def test_array_of_revisions_grows_as_measured(count: int, go: Go, slots: int) ->
 )
 def test_array_of_generations_grows_as_measured(version, capacities):
     go = go_of(version)
-    grown = [next_capacity(n, n + 1, 48, go, has_pointers=True) for n in capacities]
+    grown = [next_capacity(n, 48, go, has_pointers=True) for n in capacities]
     assert grown[:-1] == capacities[1:]
-
-
-def test_append_beyond_double_capacity_allocates_only_the_needed_size() -> None:
-    assert (
-        next_capacity(10, 5_001, 72, GO_1_19) == size_class(5_001 * 72, GO_1_19) // 72
-    )
 
 
 def test_mean_slice_capacity_is_interpolated_for_a_fractional_length() -> None:
