@@ -114,14 +114,11 @@ class PrefixTally:
     Use it as `tally.row(key).key_count += 1`, which runs a few million times a second.
     """
 
-    def __init__(
-        self, depth: int = DEPTH_MAX, *, prefixes_max: int = PREFIXES_MAX
-    ) -> None:
+    def __init__(self, depth: int = DEPTH_MAX) -> None:
         """Start an empty tally.
 
         Args:
             depth: number of directory levels that become prefixes, 1 or more.
-            prefixes_max: maximum number of prefixes to count separately.
         """
         self.root = PrefixNode(b"")
         """Root of the tree. Its children are the top-level directories, and a node
@@ -129,7 +126,6 @@ class PrefixTally:
         self.recreated_bytes_max = 0
         """See `PrefixTable.recreated_bytes_max`; the reader of the keys sets it."""
         self._depth = depth
-        self._prefixes_max = prefixes_max
         self._rows: dict[bytes, PrefixCounts] = {}
         """Counts by directory, to find the counts of most keys without a tree walk."""
         self._closed: PrefixNode | None = None
@@ -137,7 +133,7 @@ class PrefixTally:
         tree walk ended. It is checked first, because the next key is often below it
         too."""
         self._node_count = 0
-        self._below_max = [prefixes_max] * (max(1, depth) + 1)
+        self._below_max = [PREFIXES_MAX] * (max(1, depth) + 1)
         """For each depth, the maximum number of children that a node may have. If a
         node would exceed it, the node's children are merged into the node."""
 
@@ -164,7 +160,7 @@ class PrefixTally:
             if node.below is None:
                 break
             node = node.below.get(prefix) or self._add(node, prefix, depth)
-        if self._node_count > self._prefixes_max:
+        if self._node_count > PREFIXES_MAX:
             self._close_widest()
             return self._find(key)
         if len(node.prefix) > 1 and node.prefix.endswith(b"/"):  # a directory
@@ -208,7 +204,7 @@ class PrefixTally:
         maximum also applies to keys added later, so that the result does not depend on
         key order: two prefixes with equally many sub-prefixes are treated alike.
         """
-        while self._node_count > self._prefixes_max // 2:
+        while self._node_count > PREFIXES_MAX // 2:
             levels = [[self.root]]
             while levels[-1]:
                 nodes = (node.below or {} for node in levels[-1])

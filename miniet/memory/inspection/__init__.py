@@ -16,6 +16,3 @@ resident.
 """
 
 import miniet.memory.inspection.layout  # noqa: F401 - registers how the model prints
-from miniet.memory.inspection.model import Inspection
-
-__all__ = ["Inspection"]

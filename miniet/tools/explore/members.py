@@ -7,9 +7,8 @@ from typing import Any
 from miniet.embedded.cluster.member import Member
 from miniet.embedded.server import Server
 from miniet.errors import MinietError
-from miniet.memory.inspection import Inspection
 from miniet.memory.inspection.files import inspect_files
-from miniet.memory.inspection.model import RaftLog
+from miniet.memory.inspection.model import Inspection, RaftLog
 from miniet.memory.inspection.selection import Selection
 from miniet.tools.explore.rss import Rss, RssModel
 

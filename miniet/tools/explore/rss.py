@@ -8,7 +8,7 @@ from math import ceil
 from typing import Any, Final, Self
 
 from miniet.memory.counts import Counts
-from miniet.memory.inspection import Inspection
+from miniet.memory.inspection.model import Inspection
 from miniet.memory.predict import Profile
 from miniet.memory.predict.live_heap import requests
 from miniet.memory.predict.simulation import Sample, Simulation

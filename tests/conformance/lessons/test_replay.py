@@ -9,7 +9,7 @@ from statistics import median
 
 import pytest
 
-from miniet.memory.inspection import Inspection
+from miniet.memory.inspection.model import Inspection
 from miniet.releases import CURRENT, DEFAULT_RELEASE
 from miniet.tools.explore.lessons import LESSONS
 from tests.conformance.lessons.replay import replay

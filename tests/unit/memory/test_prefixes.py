@@ -1,6 +1,7 @@
 """Keys find their prefix, exactly, and a million prefixes take no million rows."""
 
 import random
+from unittest.mock import patch
 
 import pytest
 
@@ -12,11 +13,14 @@ from miniet.memory.prefixes import (
 )
 
 
-def _tally(keys: list[bytes], depth: int = 8, **options: int) -> PrefixTally:
-    tally = PrefixTally(depth, **options)
-    for key in keys:
-        tally.row(key).key_count += 1
-        tally.row(key).key_bytes += len(key)
+def _tally(
+    keys: list[bytes], depth: int = 8, prefixes_max: int = PREFIXES_MAX
+) -> PrefixTally:
+    with patch("miniet.memory.prefixes.PREFIXES_MAX", prefixes_max):
+        tally = PrefixTally(depth)
+        for key in keys:
+            tally.row(key).key_count += 1
+            tally.row(key).key_bytes += len(key)
     _check(tally, keys)
     return tally
 
