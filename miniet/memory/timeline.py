@@ -1,25 +1,10 @@
 """`Timeline`: take captures at regular intervals, in bounded memory."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from math import inf
 
 from miniet.clock import Clock
 from miniet.memory.capture import Capture
-
-
-@dataclass(frozen=True, slots=True)
-class Point:
-    """A capture on a timeline."""
-
-    time_s: float
-    """Seconds since the timeline began."""
-    capture: Capture
-
-    @property
-    def resident_bytes(self) -> int:
-        """RSS of the process; 0 if unknown."""
-        return self.capture.process.resident_bytes if self.capture.process else 0
 
 
 class Timeline:
@@ -47,16 +32,13 @@ class Timeline:
         period_s: float = 1.0,
         points_max: int = 512,
     ) -> None:
-        if period_s <= 0 or points_max < 4:
-            raise ValueError("a timeline needs period_s > 0 and points_max >= 4")
         self._read = read
         self._clock = clock
         self._points_max = points_max
-        self._begun_s = clock.monotonic_s()
         self._due_s = -inf
         self.period_s = period_s
         """Current interval between two points, in seconds."""
-        self.points: list[Point] = []
+        self.points: list[Capture] = []
         """The points in time order. The first and the newest capture are always
         kept."""
 
@@ -71,15 +53,13 @@ class Timeline:
             self.take()
         return max(self._due_s - self._clock.monotonic_s(), 0.0)
 
-    def take(self) -> Point:
+    def take(self) -> None:
         """Take a capture now, for example at the end of a stage."""
-        now_s = self._clock.monotonic_s()
-        point = Point(now_s - self._begun_s, self._read())
+        capture = self._read()
         if len(self.points) >= self._points_max:
             del self.points[1:-1:2]
             self.period_s *= 2
-        self.points.append(point)
+        self.points.append(capture)
         # Schedule from the end of this capture, so that a slow capture is not followed
         # immediately by the next.
         self._due_s = self._clock.monotonic_s() + self.period_s
-        return point

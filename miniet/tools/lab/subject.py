@@ -268,7 +268,7 @@ class Subject:
         Only the first member's variant has a timeline. Without other members, that
         variant is named after the setup alone.
         """
-        captures = [*self._samples, *(each.capture for each in self._timeline.points)]
+        captures = [*self._samples, *self._timeline.points]
         timeline = tuple(sorted(captures, key=lambda capture: capture.time_s))
         if len(self.members) == 1:
             stages = tuple(self._records[0].stages)

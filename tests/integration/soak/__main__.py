@@ -10,7 +10,7 @@ from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 from rich.table import Table
 
-from miniet.memory.timeline import Point
+from miniet.memory.capture import Capture
 from tests.integration.soak.checks import MIB
 from tests.integration.soak.ledger import Ledger
 from tests.integration.soak.plot import save
@@ -58,7 +58,7 @@ def _run(console: Console, settings: Settings, directory: Path) -> Result:
     with Progress(*columns, console=console) as progress:
         task = progress.add_task("starting", total=settings.seconds)
 
-        def on_point(gone_s: float, point: Point, ledger: Ledger) -> None:
+        def on_point(gone_s: float, point: Capture, ledger: Ledger) -> None:
             progress.update(task, completed=gone_s, description=_state(point, ledger))
 
         result = soak(settings, directory, on_point)
@@ -66,10 +66,11 @@ def _run(console: Console, settings: Settings, directory: Path) -> Result:
     return result
 
 
-def _state(point: Point, ledger: Ledger) -> str:
-    counts = point.capture.counts
+def _state(point: Capture, ledger: Ledger) -> str:
+    counts = point.counts
+    resident_bytes = point.process.resident_bytes if point.process else 0
     return (
-        f"{point.resident_bytes / MIB:.0f} MiB, revision {counts.current_revision},"
+        f"{resident_bytes / MIB:.0f} MiB, revision {counts.current_revision},"
         f" {counts.watcher_count} watchers, {counts.lease_count} leases,"
         f" {len(ledger.faults)} faults"
     )

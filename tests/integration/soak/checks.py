@@ -5,7 +5,6 @@ from dataclasses import dataclass
 
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
-from miniet.memory.timeline import Point
 from tests.integration.soak.ledger import Ledger
 from tests.integration.soak.settings import Settings
 
@@ -27,7 +26,7 @@ class Finding:
 
 
 def judge(
-    settings: Settings, points: Sequence[Point], ledger: Ledger, end: Counts
+    settings: Settings, points: Sequence[Capture], ledger: Ledger, end: Counts
 ) -> list[Finding]:
     """Hold a run against everything.
 
@@ -58,7 +57,7 @@ def _faults(ledger: Ledger) -> Finding:
     )
 
 
-def _raft_log(settings: Settings, points: Sequence[Point]) -> Finding:
+def _raft_log(settings: Settings, points: Sequence[Capture]) -> Finding:
     """Entries from one snapshot to the next, and those to catch up with.
 
     Beyond that come the entries of the batch in which a snapshot falls due: at most
@@ -66,7 +65,7 @@ def _raft_log(settings: Settings, points: Sequence[Point]) -> Finding:
     """
     bound = settings.snapshot_count + settings.catchup_entries
     bound += int(settings.operations_per_s)
-    most = max(point.capture.counts.raft_entry_count for point in points)
+    most = max(point.counts.raft_entry_count for point in points)
     return Finding(
         "raft log within snapshot-count + catch-up entries",
         most <= bound,
@@ -74,7 +73,7 @@ def _raft_log(settings: Settings, points: Sequence[Point]) -> Finding:
     )
 
 
-def _index(points: Sequence[Point], ledger: Ledger) -> Finding:
+def _index(points: Sequence[Capture], ledger: Ledger) -> Finding:
     """A revision for each key that compaction left, and every change since.
 
     A compaction takes some steps, so the bound is that of the capture before.
@@ -82,7 +81,7 @@ def _index(points: Sequence[Point], ledger: Ledger) -> Finding:
     worst, figures = -1.0, "no capture"
     compacted = 0
     for point in points:
-        counts = point.capture.counts
+        counts = point.counts
         bound = counts.index_key_count + ledger.changes_between(
             compacted, counts.current_revision
         )
@@ -93,7 +92,7 @@ def _index(points: Sequence[Point], ledger: Ledger) -> Finding:
     return Finding("index within keys + changes not compacted", worst <= 1, figures)
 
 
-def _retention(settings: Settings, points: Sequence[Point]) -> Finding:
+def _retention(settings: Settings, points: Sequence[Capture]) -> Finding:
     """Automatic compaction goes on: what is older than twice the period is gone.
 
     It looks once in a tenth of the period, after a whole one has passed.
@@ -103,10 +102,10 @@ def _retention(settings: Settings, points: Sequence[Point]) -> Finding:
     for point in points:
         before = [p for p in points if p.time_s <= point.time_s - slack_s]
         if before:
-            must_be_gone = before[-1].capture.counts.current_revision
-            kept = point.capture.counts.compact_revision
+            must_be_gone = before[-1].counts.current_revision
+            kept = point.counts.compact_revision
             if kept < must_be_gone:
-                since = [p for p in points if p.capture.counts.current_revision >= kept]
+                since = [p for p in points if p.counts.current_revision >= kept]
                 oldest_s = max(oldest_s, point.time_s - since[0].time_s)
     return Finding(
         "history no longer than the retention allows",
@@ -115,8 +114,8 @@ def _retention(settings: Settings, points: Sequence[Point]) -> Finding:
     )
 
 
-def _keys(settings: Settings, points: Sequence[Point]) -> Finding:
-    most = max(point.capture.counts.index_key_count for point in points)
+def _keys(settings: Settings, points: Sequence[Capture]) -> Finding:
+    most = max(point.counts.index_key_count for point in points)
     return Finding(
         "no more keys in the index than clients use",
         most <= settings.keys_max,
@@ -148,17 +147,18 @@ _TRENDS: Sequence[tuple[str, Callable[[Capture], float], float, float]] = (
 )
 
 
-def _trends(points: Sequence[Point]) -> list[Finding]:
+def _trends(points: Sequence[Capture]) -> list[Finding]:
     """Fit a line over the second half: what it rises there, against its mean."""
-    half_s = points[-1].time_s / 2
+    run_s = points[-1].time_s - points[0].time_s
+    half_s = points[0].time_s + run_s / 2
     late = [point for point in points if point.time_s >= half_s]
-    if points[-1].time_s < TREND_SECONDS_MIN or len(late) < 10:
-        said = f"too short to tell: {points[-1].time_s:.0f} s of {TREND_SECONDS_MIN:g}"
+    if run_s < TREND_SECONDS_MIN or len(late) < 10:
+        said = f"too short to tell: {run_s:.0f} s of {TREND_SECONDS_MIN:g}"
         return [Finding("no trend in what has no bound", True, said)]
     times = [point.time_s for point in late]
     findings = []
     for name, read, unit, noise in _TRENDS:
-        values = [read(point.capture) / unit for point in late]
+        values = [read(point) / unit for point in late]
         mean = sum(values) / len(values)
         rise = slope(times, values) * (times[-1] - times[0])
         allowed = noise + _TREND_SHARE * mean

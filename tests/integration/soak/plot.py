@@ -58,21 +58,18 @@ def _document(result: Result) -> dict[str, Any]:
         "calls": dict(result.calls),
         "events_checked": result.event_count,
         "end": result.end.to_json(),
-        "points": [
-            {"time_s": point.time_s, "capture": point.capture.to_json()}
-            for point in result.points
-        ],
+        "points": [point.to_json() for point in result.points],
     }
 
 
 def _draw(result: Result) -> Figure:
-    times = [point.time_s for point in result.points]
+    times = [point.time_s - result.points[0].time_s for point in result.points]
     canvas = Figure(figsize=(9, 10), layout="constrained")
     panels = canvas.subplots(4, 1, sharex=True, height_ratios=[3, 2.2, 2.2, 1.6])
     _draw_memory(panels[0], result, times)
     for panel, names in ((panels[1], _LARGE), (panels[2], _SMALL)):
         for (name, field), colour in zip(names.items(), _LINES, strict=False):
-            counts = [getattr(p.capture.counts, field) for p in result.points]
+            counts = [getattr(p.counts, field) for p in result.points]
             panel.plot(times, counts, label=name, color=colour, linewidth=1)
         panel.set_ylim(bottom=0)
         panel.set_ylabel("count")
@@ -93,7 +90,7 @@ def _draw(result: Result) -> Figure:
 
 
 def _draw_memory(panel: Any, result: Result, times: list[float]) -> None:
-    ledgers = [ledger_of(Evidence(capture=point.capture)) for point in result.points]
+    ledgers = [ledger_of(Evidence(capture=point)) for point in result.points]
     parts = [part for part in COLOURS if any(each.size(part) for each in ledgers)]
     panel.stackplot(
         times,
@@ -110,7 +107,7 @@ def _draw_memory(panel: Any, result: Result, times: list[float]) -> None:
 
 
 def _draw_pace(panel: Any, result: Result, times: list[float]) -> None:
-    revisions = [point.capture.counts.current_revision for point in result.points]
+    revisions = [point.counts.current_revision for point in result.points]
     pace = [
         (after - before) / max(end - begin, 1e-9)
         for before, after, begin, end in zip(

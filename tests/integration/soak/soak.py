@@ -10,8 +10,9 @@ from random import Random
 
 from miniet.client import ClientError, EtcdClient
 from miniet.clock import SystemClock
+from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
-from miniet.memory.timeline import Point, Timeline
+from miniet.memory.timeline import Timeline
 from miniet.probe.capture import read_capture
 from tests.integration.soak.checks import Finding, judge
 from tests.integration.soak.followers import Follower, Observer
@@ -20,7 +21,7 @@ from tests.integration.soak.load import Keeper, Worker, Writer, is_compacted
 from tests.integration.soak.settings import Settings
 from tests.support.served import Served
 
-Progress = Callable[[float, Point, Ledger], None]
+Progress = Callable[[float, Capture, Ledger], None]
 """Told after each capture: seconds gone, the capture, what was heard so far."""
 
 
@@ -30,7 +31,7 @@ class Result:
 
     settings: Settings
     findings: list[Finding]
-    points: Sequence[Point]
+    points: Sequence[Capture]
     calls: Counter[str]
     event_count: int
     """Events that followers were told, each checked."""

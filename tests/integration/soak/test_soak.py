@@ -8,7 +8,6 @@ import pytest
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
 from miniet.memory.process import ProcessMemory
-from miniet.memory.timeline import Point
 from miniet.pb import kv_pb2
 from tests.integration.soak.checks import judge, slope
 from tests.integration.soak.ledger import Acknowledged, Ledger
@@ -132,7 +131,7 @@ def test_checker_reports_two_writes_that_have_the_same_revision() -> None:
 # ---- the verdict
 
 
-def run_of(ledger: Ledger, rss_growth: int = 0, **counts: int) -> list[Point]:
+def run_of(ledger: Ledger, rss_growth: int = 0, **counts: int) -> list[Capture]:
     """Captures of 400 s under load, all alike but for what grows in `rss_growth`."""
     settled = {
         "current_revision": 5,
@@ -142,21 +141,18 @@ def run_of(ledger: Ledger, rss_growth: int = 0, **counts: int) -> list[Point]:
         "connection_count": 1,
     }
     return [
-        Point(
-            time_s,
-            Capture(
-                label="",
-                time_s=time_s,
-                product="miniet",
-                counts=Counts(**(settled | counts)),
-                process=ProcessMemory(resident_bytes=10**8 + rss_growth * time_s),
-            ),
+        Capture(
+            label="",
+            time_s=time_s,
+            product="miniet",
+            counts=Counts(**(settled | counts)),
+            process=ProcessMemory(resident_bytes=10**8 + rss_growth * time_s),
         )
         for time_s in range(0, 400, 2)
     ]
 
 
-def failures(points: list[Point], ledger: Ledger, **end: int) -> list[str]:
+def failures(points: list[Capture], ledger: Ledger, **end: int) -> list[str]:
     found = judge(SETTINGS, points, ledger, Counts(connection_count=1, **end))
     return [finding.claim for finding in found if not finding.holds]
 

@@ -6,7 +6,6 @@ import pytest
 
 from miniet.clock import ManualClock
 from miniet.memory.capture import Capture
-from miniet.memory.process import ProcessMemory
 from miniet.memory.timeline import Timeline
 from tests.unit.memory.captures import capture
 
@@ -16,17 +15,13 @@ class Source:
 
     def __init__(self, clock: ManualClock) -> None:
         self.clock = clock
-        self.resident_bytes = 1_000
         self.read_s = 0.0
         self.count = 0
 
     def read(self) -> Capture:
         self.count += 1
         self.clock.advance(self.read_s)
-        return capture(
-            time_s=self.clock.unix_s(),
-            process=ProcessMemory(resident_bytes=self.resident_bytes),
-        )
+        return capture(time_s=self.clock.monotonic_s())
 
 
 @pytest.fixture
@@ -79,22 +74,3 @@ def test_long_timeline_is_downsampled_to_points_max(
     gaps = [b - a for a, b in pairwise(times)]
     assert max(gaps) <= 2 * timeline.period_s
     assert source.count < 60
-
-
-def test_rss_of_a_point_is_zero_when_the_process_cannot_be_read(
-    clock: ManualClock,
-) -> None:
-    timeline = Timeline(lambda: capture(process=None), clock)
-    assert timeline.take().resident_bytes == 0
-
-
-def test_point_has_the_rss_of_its_capture(clock: ManualClock, source: Source) -> None:
-    assert Timeline(source.read, clock).take().resident_bytes == 1_000
-
-
-@pytest.mark.parametrize(("period_s", "points_max"), [(0.0, 8), (1.0, 3)])
-def test_invalid_period_or_points_max_is_rejected(
-    period_s: float, points_max: int
-) -> None:
-    with pytest.raises(ValueError, match="a timeline needs"):
-        Timeline(capture, ManualClock(), period_s=period_s, points_max=points_max)
