@@ -406,7 +406,9 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any]:
         budgets.close()
     except Exception as error:
         problem = problem or str(error)
-    if not measured:
+    if {"etcd_cluster", "etcd_cluster_factory"} & {*getattr(item, "fixturenames", ())}:
+        problem = "the marker cannot measure a cluster; use memory_budget() on a member"
+    elif not measured:
         problem = "the test has no server; use the etcd or etcd_factory fixture"
     if problem and outcome.excinfo is None:
         failure = pytest.fail.Exception(f"etcd_memory: {problem}", pytrace=False)

@@ -122,6 +122,7 @@ def test_etcd_memory_marker_enforces_a_budget(pytester):
         def test_factory(etcd_factory): etcd_factory(emulate="3.4").load(DATA)
         def test_own_error(etcd): etcd.load(DATA); raise KeyError("mine")
         def test_no_server(): pass
+        def test_cluster(etcd, etcd_cluster_factory): pass
         @pytest.mark.etcd_memory("much")
         def test_typo(etcd): pass
 
@@ -136,13 +137,14 @@ def test_etcd_memory_marker_enforces_a_budget(pytester):
         """
     )
     result = pytester.runpytest_subprocess("--strict-markers", "-Werror")
-    result.assert_outcomes(passed=1, failed=7)
+    result.assert_outcomes(passed=1, failed=8)
     result.stdout.fnmatch_lines(
         [
             "*etcd 3.6 would grow*budget of 1.0 MiB*raft log, prefix /jobs/*",
             "*etcd 3.4 would grow*",
             "*KeyError: 'mine'",
             "*has no server*",
+            "*cannot measure a cluster*",
             "*'much' is not a size*",
             "*etcd 3.5 would grow*",
             "*etcd 3.7 would grow*",
