@@ -80,8 +80,9 @@ def command(html_path: Path | None, flags: Sequence[str], program: list[str]) ->
     """Trace a throwaway server's memory while COMMAND runs, or until Ctrl-C.
 
     The server takes the flags of `miniet serve`, and listens on localhost:2379 by
-    default. Without --data-dir, its data is temporary; a real etcd's directory is
-    copied first. The exit status is COMMAND's.
+    default. Without --data-dir, its data is temporary. With it, COMMAND's writes stay
+    in a miniet directory, but a real etcd's is copied first. The exit status is
+    COMMAND's.
 
     \b
     miniet trace --html trace.html -- sh load.sh

@@ -365,8 +365,8 @@ class ToyNode(Calls, limits.PointsToServer):
         Heap sizes are what each structure's package has allocated, including internal
         objects that you still reference. To measure them, call `tracemalloc.start()`
         after you create the node and before the first write, and keep no other node or
-        server alive. Otherwise they are estimated from the node's counts, and marked
-        `~`. Only Linux reports "mapped backend".
+        server alive. Otherwise they are estimated from the node's counts and marked
+        `~`, and `is_estimate` is true. Only Linux reports "mapped backend".
 
         The result is a dict. Its attribute `etcd` estimates the sizes of the four heap
         structures in the emulated etcd release, given this node's entire contents.

@@ -31,7 +31,7 @@ def why_unmeasurable(
     if get_object_traceback(MemoryStorage) is not None:
         return (
             "tracemalloc also counts miniet's code, which was imported while it was "
-            "on. To measure the heap, start it after you create the node or server."
+            "on. To measure the heap, start it once the node or server is running."
         )
     untraced_bytes = sum(
         size_bytes
