@@ -406,7 +406,9 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any]:
         budgets.close()
     except Exception as error:
         problem = problem or str(error)
-    if {"etcd_cluster", "etcd_cluster_factory"} & {*getattr(item, "fixturenames", ())}:
+    # Do not import the cluster's module here, because a mock may still be active.
+    module = sys.modules.get("miniet.embedded.cluster.cluster")
+    if module and any(isinstance(v, module.Cluster) for v in _fixture_values(item)):
         problem = "the marker cannot measure a cluster; use memory_budget() on a member"
     elif not measured:
         problem = "the test has no server; use the etcd or etcd_factory fixture"

@@ -111,7 +111,7 @@ def test_memory_budget_raises_if_the_server_is_reset_or_stopped_inside_it(etcd_f
 def test_etcd_memory_marker_enforces_a_budget(pytester):
     pytester.makepyfile(
         """
-        import pytest, unittest
+        import miniet, pytest, unittest
         pytestmark = pytest.mark.etcd_memory("1 MiB")
         DATA = {f"/jobs/{n}": bytes(100_000) for n in range(20)}
 
@@ -122,7 +122,9 @@ def test_etcd_memory_marker_enforces_a_budget(pytester):
         def test_factory(etcd_factory): etcd_factory(emulate="3.4").load(DATA)
         def test_own_error(etcd): etcd.load(DATA); raise KeyError("mine")
         def test_no_server(): pass
-        def test_cluster(etcd, etcd_cluster_factory): pass
+        @pytest.fixture
+        def cluster(): return miniet.Cluster(1)
+        def test_cluster(etcd, cluster): pass
         @pytest.mark.etcd_memory("much")
         def test_typo(etcd): pass
 
