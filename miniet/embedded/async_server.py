@@ -441,7 +441,8 @@ class AsyncServer(MemberServer):
         await self._settle()
         self._faults.holds.commit()
         gc.collect()  # measure only what is still in use
-        return sizes_of(await self.capture(), self._member.engine)
+        engine = self._member.engine  # the server may stop during the capture
+        return sizes_of(await self.capture(), engine)
 
     @asynccontextmanager
     async def trace_memory(self) -> "AsyncIterator[MemoryTrace]":

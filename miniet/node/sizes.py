@@ -40,8 +40,9 @@ def sizes_of(
     check_can_measure()
     watchers.drop_lookups()  # reading the watchers must not change their size
     gc.collect()  # measure only what is still in use
-    why_estimated = why_unmeasurable(log, store, lessor, watchers)
-    sizes = named_sizes(whole_bytes(counts)) if why_estimated else traced_sizes()
+    sizes = traced_sizes()  # first, because reading the structures allocates in them
+    if why_estimated := why_unmeasurable(log, store, lessor, watchers):
+        sizes = named_sizes(whole_bytes(counts))
     sizes["backend"] = backend.size_bytes
     if (mapped_bytes := read_mapped_bytes(backend.path)) is not None:  # only on Linux
         sizes["mapped backend"] = mapped_bytes

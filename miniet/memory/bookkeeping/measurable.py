@@ -53,8 +53,7 @@ def _items(
     for entry in log:
         yield entry, getsizeof(entry) + len(entry.data)
     for key_index in store.index.entries():
-        payload_bytes = len(key_index.key) + len(key_index.revisions)
-        yield key_index, getsizeof(key_index) + payload_bytes
+        yield key_index, getsizeof(key_index) + len(key_index.key)
     for item in (*lessor.values(), *watchers):
         yield item, getsizeof(item)
     for batches in unread_batches(watchers):

@@ -163,3 +163,37 @@ def test_contents_from_before_tracing_are_estimated_not_omitted(kind, write, nam
     assert (measured.is_estimate, estimated.is_estimate) == (False, True)
     assert estimated[name] == pytest.approx(measured[name], rel=0.3)
     assert str(estimated).endswith("start it before the first write.")
+
+
+def test_measuring_adds_nothing_to_an_empty_node():
+    with miniet.ToyNode() as node:
+        tracemalloc.start()
+        for sizes in node.memory(), node.memory():
+            assert sizes["keyIndex"] == sizes["lease heap"] == sizes["watchers"] == 0
+
+
+def test_traced_revisions_of_an_older_key_are_still_measured():
+    with miniet.ToyNode() as node:
+        node.put("key")
+        tracemalloc.start()
+        for _ in range(300):
+            node.put("key")
+        assert not node.memory().is_estimate
+
+
+def test_memory_returns_if_the_server_stops_during_its_capture(monkeypatch):
+    async def main():
+        async with miniet.AsyncServer() as etcd:
+            capture = etcd.capture
+
+            async def capture_and_stop():
+                result = await capture()
+                await etcd.stop()
+                return result
+
+            monkeypatch.setattr(etcd, "capture", capture_and_stop)
+            tracemalloc.start()
+            await etcd.load({"key": bytes(MIB)})
+            return await etcd.memory()
+
+    assert asyncio.run(main())["raft log"] // MIB == 1
