@@ -52,7 +52,7 @@ def test_every_prediction_of_raft_log_truncation_agrees_with_the_engine(
     while rig.engine.applied_index < LAST_INDEX:
         rig.put(b"key")
         now = rig.engine.statistics()
-        log, applied = now.raft.storage, now.applied_index
+        log, applied = now.raft.storage, rig.engine.applied_index
         position = LogPosition(applied, log.snapshot_index, now.snapshot_index)
         assert rule.advance(LogPosition(), applied) == position
 
