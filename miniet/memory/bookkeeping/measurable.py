@@ -52,8 +52,10 @@ def _items(
     """Yield each item that the structures hold, with the least memory that it takes."""
     for entry in log:
         yield entry, getsizeof(entry) + len(entry.data)
-    for key_index in store.index.entries():
-        yield key_index, getsizeof(key_index) + len(key_index.key)
+    for key in store.index:
+        # After Ctrl-C in a compaction, a listed key may have lost its keyIndex.
+        if (key_index := store.index.entry(key)) is not None:
+            yield key_index, getsizeof(key_index) + len(key)
     for item in (*lessor.values(), *watchers):
         yield item, getsizeof(item)
     for batches in unread_batches(watchers):
