@@ -20,6 +20,8 @@ _VARYING = (
     rf"(The backend has) {_SIZE}",
     # These depend on the sockets' buffers and on the resident pages.
     rf"(queued up to|would grow by about) {_SIZE}(?! or less)",
+    # With or without the entry that exceeds the limit, and causes a truncation at once.
+    r"(The raft log grew by up to) (?:2\.9|3\.1) MiB(?=.*--max-raft-log-bytes)",
 )
 
 
