@@ -103,6 +103,7 @@ def write_history(data_dir: Path) -> list[int]:
     return [each.index for each in valid_snapshots(data_dir / "member/wal")]
 
 
+@pytest.mark.patching
 def test_restart_reads_each_segment_from_the_snapshot_on_once(tmp_path: Path) -> None:
     newest = write_history(tmp_path)[-1]
     wal = tmp_path / "member/wal"
