@@ -409,27 +409,33 @@ def test_only_a_flag_turns_on_auto_compaction(release, flags):
     def experiment(etcd):
         write(etcd, 1000, 20_000)
         etcd.advance(7)
-        etcd.put("later")  # boltdb counts freed pages as in use until a later commit
+        etcd.put("later")
+        if flags:
+            wait_until(lambda: has_freed_pages(etcd), "a compaction", pause_s=0.5)
         yield "later"
+
+    def has_freed_pages(etcd):
+        etcd.put("later")  # boltdb counts freed pages as in use until a later commit
+        return etcd.status().dbSizeInUse < 2 * MIB
 
     [stage] = on_etcd(experiment, release, **flags).stages
     assert (stage.etcd.in_use_bytes < 2 * MIB) == bool(flags)
 
 
 def first_compaction(etcd):
-    """Wait for a compaction; return the seconds until then, and its revision."""
-    start_s, revision = time.monotonic(), 0
+    """Wait for a compaction; return the seconds since startup, and its revision."""
+    revision = 0
     while revision <= 0:
         etcd.advance(0.2)
         metrics = MetricSample.parse(etcd.read_page("/metrics"))
         revision = metrics.get("etcd_debugging_mvcc_compact_revision")
-    return time.monotonic() - start_s, revision
+    return time.time() - metrics.get("process_start_time_seconds"), revision
 
 
 def test_first_periodic_compaction_runs_after_the_retention_and_frees_nothing(release):
     def experiment(etcd):
         write(etcd, 100, 0)
-        assert first_compaction(etcd) == (pytest.approx(9, abs=2), 1)
+        assert first_compaction(etcd) == (pytest.approx(12, abs=3), 1)
         yield "first"
         etcd.advance(12)
         yield "second"
@@ -442,7 +448,7 @@ def test_first_periodic_compaction_runs_after_the_retention_and_frees_nothing(re
 def test_compaction_by_revision_first_runs_after_five_minutes(release):
     def experiment(etcd):
         write_keys(etcd, "/k/", 3000, "")  # in 30 txns
-        assert first_compaction(etcd) == (pytest.approx(299, abs=3), 31 - 10)
+        assert first_compaction(etcd) == (pytest.approx(302, abs=3), 31 - 10)
 
     flags = {"auto_compaction_mode": "revision", "auto_compaction_retention": 10}
     assert "first runs 5m after" in on_etcd(experiment, release, **flags).summary
