@@ -17,8 +17,8 @@ def changed(conf_state: ConfState, change: ConfChange) -> ConfState:
         RaftInvariantError: no voter would be left.
     """
     voters, learners = set(conf_state.voters), set(conf_state.learners)
-    # `NO_NODE` marks a change that the application rejected, and `UPDATE_NODE` concerns
-    # only the application.
+    # Two changes leave the voters and learners as they are: one that the server has
+    # rejected by setting its ID to `NO_NODE`, and an update of a member's URLs.
     if change.node_id != NO_NODE and change.type != ConfChangeType.UPDATE_NODE:
         voters.discard(change.node_id)
         learners.discard(change.node_id)

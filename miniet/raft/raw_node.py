@@ -352,8 +352,8 @@ class RawNode:
         # that `stable_to` drops.
         for message in handout.own_messages:
             step(self._raft, message)
-        # If the term has changed, the entries may have been replaced since the Ready,
-        # so it is unknown which are on disk. Then they wait for a later Ready.
+        # Mark the Ready's entries as durable only if the term is unchanged. A new
+        # leader may have replaced them, so they stay unstable until a later Ready.
         if handout.last is not None and handout.term == self._raft.term:
             self._raft.log.unstable.stable_to(handout.last)
         if handout.snapshot is not None:

@@ -43,8 +43,8 @@ _SWAPPED: dict[type[ast.AST], type[ast.AST]] = {
     ast.Sub: ast.Add,
 }
 _SKIPPED_FILES = {"__init__.py", "errors.py", "ports.py", "statistics.py"}
-_SKIPPED_FUNCTIONS = {"__repr__", "describe", "_log", "_info", "_log_start"}
-_LOGGING = {"_log", "_info", "log", "debug", "info", "warning", "error"}
+_SKIPPED_FUNCTIONS = {"__repr__", "describe", "_log"}
+_LOGGING = {"_log", "log", "debug", "info", "warning", "error"}
 
 
 @dataclass(frozen=True, slots=True)
