@@ -6,7 +6,7 @@ Each entry is the beginning of a pytest node ID.
 QUICK = "not (slow or extended or etcd)"
 """The marker expression of `make test`."""
 
-LAST_RELEASE = "15bd2e0f"
+LAST_RELEASE = "38705b12"
 """Its directory in `compatibility/releases`."""
 LAWS = "tests/property/compaction/test_memory_laws.py"
 """Its markers are set here, so that a copy of the file runs in any project."""

@@ -1,3 +1,3 @@
 """The version of miniet; `miniet.releases` has the etcd versions that it emulates."""
 
-MINIET_VERSION = "0.19.0"
+MINIET_VERSION = "0.20.0"

@@ -431,7 +431,7 @@ def test_saved_histories_round_trip(tmp_path):
     [
         *("9f36e5d", "1e716739", "e274e454", "bf4bff1f", "db94e3ab"),
         *("2e2be431", "083857a8", "a3a214d9", "7f02f6c3", "357c5355", "d02094cd"),
-        *("b529ae5e", "229676c6", "28372e42", "15bd2e0f"),
+        *("b529ae5e", "229676c6", "28372e42", "15bd2e0f", "38705b12"),
     ],
 )
 def test_results_saved_by_earlier_releases_can_be_replayed(embedded, release):
