@@ -8,7 +8,7 @@ import signal
 import socket
 import time
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from importlib.util import find_spec
 from pathlib import Path
@@ -21,6 +21,7 @@ from miniet.cli.errors import give_up
 from miniet.cli.html_report import html_option, save_report
 from miniet.cli.signals import exit_on_signals
 from miniet.cli.trace_data import isolated
+from miniet.cli.trace_port import reserving_default_port
 from miniet.client.endpoint import DEFAULT_PORT
 from miniet.common.compiled import INTERPRETED_VARIABLE, SET_BY_RESTART
 from miniet.common.private_files import open_private
@@ -82,7 +83,7 @@ def command(html_path: Path | None, flags: Sequence[str], program: list[str]) ->
     The server takes the flags of `miniet serve`, and listens on localhost:2379 by
     default. Without --data-dir, its data is temporary. With it, COMMAND's writes stay
     in a miniet directory, but a real etcd's is copied first. The exit status is
-    COMMAND's.
+    COMMAND's. COMMAND is not run while another server has port 2379.
 
     \b
     miniet trace --html trace.html -- sh load.sh
@@ -99,11 +100,14 @@ def command(html_path: Path | None, flags: Sequence[str], program: list[str]) ->
     try:
         config = _config(flags, has_program=bool(program))
         _check_before_run(config, program, html_path)
-        urls = ",".join(config.listen_client_urls)
+        urls = config.listen_client_urls
         with (
             exit_on_signals(),
+            reserving_default_port(urls) if program else nullcontext(),
             isolated(config, _report, has_program=bool(program)) as config,
-            Server(config=config, listen_client_urls=urls, process=True) as etcd,
+            Server(
+                config=config, listen_client_urls=",".join(urls), process=True
+            ) as etcd,
         ):
             if program:
                 _redirect_etcdctl(environment, etcd)

@@ -9,6 +9,7 @@ import pytest
 from miniet.client import ClientError
 from miniet.probe.capture import read_capture, set_tracing
 from tests.support.served import Served
+from tests.support.trace_command import trace_command
 
 pytestmark = pytest.mark.compiled
 
@@ -43,7 +44,7 @@ def test_interpreted_build_can_toggle_tracing(tmp_path: Path) -> None:
 
 def test_miniet_started_by_the_trace_command_still_uses_its_compiled_build():
     miniet = [sys.executable, "-m", "miniet"]
-    trace = [*miniet, "trace", "--listen-client-urls=http://127.0.0.1:0"]
+    trace = [*trace_command(), "--listen-client-urls=http://127.0.0.1:0"]
     printed = subprocess.check_output([*trace, "--", *miniet, "--version"], text=True)
     assert "(compiled)" in printed
     assert "Python heap" in printed

@@ -13,12 +13,14 @@ from pathlib import Path
 
 import pytest
 
+from miniet.common.system import reserve_port
 from tests.support.binaries import find_binary
 from tests.support.tls_files import HTTPS, Files
+from tests.support.trace_command import trace_command
 
 pytestmark = [pytest.mark.traced, pytest.mark.extended]
 
-TRACE = [sys.executable, "-m", "miniet", "trace"]
+TRACE = trace_command()
 FREE_PORT = "--listen-client-urls=http://127.0.0.1:0"
 PUT = """
 import os, sys
@@ -61,15 +63,15 @@ def _in_tmp_path(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
-def trace(*words, **options):
-    command = [*TRACE, FREE_PORT, *words]
+def trace(*words, default_port=0, **options):
+    command = [*trace_command(default_port), FREE_PORT, *words]
     return subprocess.run(command, capture_output=True, text=True, **options)
 
 
 @contextmanager
-def tracing(*words, launcher=("setsid",), **options):
+def tracing(*words, launcher=("setsid",), default_port=0, **options):
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
-    command = [*launcher, *TRACE, FREE_PORT, *words]
+    command = [*launcher, *trace_command(default_port), FREE_PORT, *words]
     with subprocess.Popen(command, **pipes, **options) as process:
         try:
             assert any("tracing http://127.0.0.1:" in line for line in process.stderr)
@@ -159,6 +161,26 @@ def test_data_dir_and_wal_dir_flags_take_effect_even_with_a_config_file():
     assert (done.returncode, {*os.listdir()}) == (0, {"etcd.yaml", "member", "log"})
     assert b"ignor" not in done.stderr
     assert "except for directories" in trace(*flags, "--name=a", "--", "true").stderr
+
+
+def test_command_does_not_run_while_another_server_has_the_default_port():
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        port = taken.getsockname()[1]
+        done = trace("--data-dir=data", "--", "touch", "ran", default_port=port)
+    assert (done.returncode, os.listdir()) == (2, [])
+    assert re.search(
+        f"port {port} is in use.*was not run.*`miniet trace .*` without a command",
+        done.stderr,
+    )
+
+
+def test_no_server_can_take_the_default_port_while_the_command_runs():
+    with reserve_port(0) as held:
+        port = held.getsockname()[1]
+        with tracing("--", "cat", default_port=port, stdin=subprocess.PIPE) as process:
+            with pytest.raises(OSError, match="in use"):
+                socket.create_server(("127.0.0.1", port)).close()
+            process.communicate()
 
 
 def test_command_does_not_run_if_another_server_has_the_port_on_ipv6():
@@ -265,8 +287,11 @@ def test_trace_exits_0_and_writes_its_report_even_if_stdout_is_closed():
     assert Path("t.html").exists()
 
 
-def test_trace_without_a_command_runs_until_ctrl_c():
-    with tracing("-data-dir", "data") as process:
+def test_trace_without_a_command_runs_until_ctrl_c_beside_another_server():
+    with (
+        socket.create_server(("127.0.0.1", 0)) as taken,
+        tracing("-data-dir", "data", default_port=taken.getsockname()[1]) as process,
+    ):
         process.send_signal(signal.SIGINT)
         assert "Python heap" in process.stdout.read()
         assert process.wait() == 0

@@ -6,6 +6,8 @@ import sys
 
 import pytest
 
+from tests.support.trace_command import trace_command
+
 PROGRAM = """
 import os
 from miniet.client import EtcdClient
@@ -17,8 +19,7 @@ client.compact(max(client.put("key", bytes(1 << 20)) for _ in range(3)))
 @pytest.mark.traced
 def test_trace_shows_that_the_raft_log_keeps_compacted_values(tmp_path):
     free_port = "--listen-client-urls=http://127.0.0.1:0"
-    trace = [sys.executable, "-m", "miniet", "trace", free_port]
-    command = [*trace, "--", sys.executable, "-c", PROGRAM]
+    command = [*trace_command(), free_port, "--", sys.executable, "-c", PROGRAM]
     output = subprocess.check_output(command, text=True, cwd=tmp_path)
     assert re.search(r"raft log +\+3.0 MiB", output)
 
@@ -27,7 +28,7 @@ def test_trace_shows_that_the_raft_log_keeps_compacted_values(tmp_path):
 @pytest.mark.extended
 def test_trace_estimates_nothing_if_no_client_connected(tmp_path):
     free_port = "--listen-client-urls=http://127.0.0.1:0"
-    command = [sys.executable, "-m", "miniet", "trace", free_port, "--", "true"]
+    command = [*trace_command(), free_port, "--", "true"]
     output = subprocess.check_output(command, text=True, cwd=tmp_path)
     assert "No client connected" in output
     assert "would grow" not in output

@@ -9,6 +9,7 @@ Servers get free ports.
 
 import os
 import re
+import shlex
 import subprocess
 import sys
 from contextlib import contextmanager
@@ -20,6 +21,7 @@ from miniet.common.compiled import INTERPRETED_VARIABLE, is_compiled
 from tests.repository.docs.examples import ROOT, blocks, traced_experiment
 from tests.support.binaries import find_binary
 from tests.support.toy_node import ToyNode
+from tests.support.trace_command import trace_command
 
 SMALLER = {
     "make demo": "make demo ARGS=--scale=0.01",
@@ -28,7 +30,9 @@ SMALLER = {
     'experiment, "etcd")': "experiment)",
     "compact 1001": "compact 11",
     "deadline=None": "deadline=None, max_examples=3",
-    "miniet trace": "miniet trace --listen-client-urls=http://127.0.0.1:0",
+    "miniet trace": shlex.join(
+        [*trace_command(), "--listen-client-urls=http://127.0.0.1:0"]
+    ),
 }
 INLINE = {
     "python -m miniet.node": "",

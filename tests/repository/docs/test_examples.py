@@ -17,6 +17,7 @@ from miniet.tools.lab import machine
 from tests.repository.docs.examples import ROOT, blocks, commands, traced_experiment
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
+from tests.support.trace_command import trace_command
 
 SIZE = re.compile(r"[\d.]+ (?:[KMG]i)?B\b")
 SCRIPTS = {
@@ -163,7 +164,8 @@ def test_tracing_the_case_study_shows_raft_log_and_backend_growth(tmp_path):
     shell = ["unshare", "--map-root-user", "--net", "sh", "-ec"]
     if subprocess.run(["env", *shell, "ip link"], capture_output=True).returncode:
         shell = shell[3:]
-        script = script.replace(" -- ", " --listen-client-urls=http://127.0.0.1:0 -- ")
+        trace = [*trace_command(), "--listen-client-urls=http://127.0.0.1:0"]
+        script = script.replace("miniet trace", shlex.join(trace))
     else:
         script = f"ip link set lo up; {script}"
         script = script.replace("compact", "--endpoints=localhost:2379 compact")
