@@ -361,6 +361,18 @@ class Release:
     """Applying a txn checks the permissions for its nested txns."""
     authorizes_txn_put_options: bool = False
     """Applying a txn checks the permissions for `prev_kv` and `lease` of its puts."""
+    authorizes_during_alarms: bool = False
+    """Applying an entry checks its permissions even after an alarm was raised.
+
+    Earlier releases check none until the member restarts or installs a snapshot, or
+    until the last NOSPACE or the last CORRUPT alarm is disarmed.
+    """
+    combines_alarms: bool = False
+    """NOSPACE and CORRUPT each reject entries for as long as they are active.
+
+    Earlier releases enforce only the one that was raised last, and neither once one of
+    them is disarmed. After a restart or a snapshot, they enforce both.
+    """
     status_caller: Caller = "anyone"
     list_caller: Caller = "anyone"
     """The privilege required to list the members and the alarms."""
@@ -381,7 +393,11 @@ class Release:
     tells_space_in_use: bool = False
     """Status has `dbSizeInUse` and `raftAppliedIndex`."""
     reads_v2_facts: bool = True
-    """Raft entries with v2 store requests are applied. Later releases panic on them."""
+    """Raft entries with v2 store requests are applied.
+
+    3.7.0 to 3.7.3 panic on them. From 3.7.4 on, those with a member's name or the
+    cluster version are ignored, so such a peer still never learns what they contain.
+    """
     reads_v3_facts: bool = False
     """Member names and the cluster version are applied as internal requests, too.
     Earlier releases panic on them."""
@@ -560,6 +576,8 @@ class Release:
             self.validates_permission_ranges,
             self.authorizes_nested_txns,
             self.authorizes_txn_put_options,
+            self.authorizes_during_alarms,
+            self.combines_alarms,
             self.counts_nested_puts,
             self.logs_plaintext_passwords,
         )
@@ -677,6 +695,7 @@ _CHANGES = (
     _Change({4: 25, 5: 8}, {"validates_permission_ranges": True}),  # PR 15619
     _Change({4: 42, 5: 28, 6: 9}, {"authorizes_nested_txns": True}),  # CVE-2026-33343
     _Change({4: 44, 5: 30, 6: 11}, {"authorizes_txn_put_options": True}),  # PR 21687
+    _Change({5: 36, 6: 0}, {"authorizes_during_alarms": True}),  # PR 22386
     _Change({4: 28, 5: 0}, {"ignores_token_of_login": True}),  # PR 16826
     _Change({4: 28, 5: 0}, {"sends_snapshots_of_learners": True}),  # PR 16990
     _Change({4: 26, 5: 9}, {"guards_lease_keys": True}),  # PR 15815
@@ -721,6 +740,7 @@ _CHANGES = (
             "remembers_file_length": True,
             "shares_history": True,
             "checks_txn_in_order": True,
+            "combines_alarms": True,
             "writes_v2_facts": False,
             "counts_wal_bytes_twice": False,
             "lowers_cluster_version": False,

@@ -41,7 +41,7 @@ oracle: $(INSTALLED)
 		tests/conformance/test_extreme_settings.py tests/conformance/etcdctl tests/conformance/etcd \
 		tests/conformance/gateway tests/conformance/cluster/test_allowed_cn.py \
 		tests/conformance/cluster/test_admission.py tests/property/test_steps.py \
-		tests/conformance/test_edge_histories.py \
+		tests/conformance/test_edge_histories.py tests/conformance/cluster/test_alarm_rules.py \
 		tests/conformance/test_disturbed_histories.py
 	@$(UNLESS_HELP) $(BIN)/$(PYTEST) --hypothesis-profile=thorough --timeout 2400 tests/property/compaction
 	@$(BIN)/python -m tests.conformance.api.lockstep --seconds 600 $(ARGS)

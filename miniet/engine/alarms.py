@@ -9,10 +9,18 @@ from miniet.engine.requests import AlarmAction, AlarmRequest, AlarmType
 from miniet.errors import DataError
 
 _NAMES: Final = {int(kind): kind.name for kind in AlarmType}
+_ENFORCED: Final = frozenset((int(AlarmType.NOSPACE), int(AlarmType.CORRUPT)))
 
 
 class Alarms:
     """The set of active alarms; only applied requests change it.
+
+    kinds: the types of the active alarms. Cached, since each write checks them.
+    latest_kinds: the types that a release without `combines_alarms` enforces.
+    is_newly_raised: whether the last change since `restore` raised an alarm; see
+        `Release.authorizes_during_alarms`.
+
+    etcd keeps the last two only in memory, so they are not stored here either.
 
     Memory: a pair of ints per alarm; there are only a few alarms.
     """
@@ -21,12 +29,13 @@ class Alarms:
         self._backend = backend
         # Invariant: has the keys of the alarm bucket, in the order of activation.
         self._active: dict[tuple[int, int], None] = {}
-        # Invariant: the alarm types in `_active`. Cached, since each write checks them.
-        self._kinds: frozenset[int] = frozenset()
+        self.kinds: frozenset[int] = frozenset()
+        self.latest_kinds: frozenset[int] = frozenset()
+        self.is_newly_raised = False
         self.nospace_total = 0  # NOSPACE alarms raised since startup
 
     def restore(self) -> None:
-        """Load the alarms from the backend at startup.
+        """Load the alarms from the backend, at startup or after a leader's snapshot.
 
         Raises:
             DataError: a key in the bucket is not an alarm.
@@ -38,7 +47,8 @@ class Alarms:
             }
         except ValueError as error:
             raise DataError(f"cannot read the stored alarms: {error}") from error
-        self._kinds = frozenset(kind for _, kind in self._active)
+        self.kinds = self.latest_kinds = frozenset(kind for _, kind in self._active)
+        self.is_newly_raised = False
 
     def apply(self, request: AlarmRequest) -> list[tuple[int, int]]:
         """Apply an alarm request; return the alarms that it asked for or changed.
@@ -51,7 +61,10 @@ class Alarms:
         if request.alarm == AlarmType.NONE:
             return []
         changed = self._change(request, (request.member_id, request.alarm))
-        self._kinds = frozenset(kind for _, kind in self._active)
+        before, self.kinds = self.kinds, frozenset(kind for _, kind in self._active)
+        if self.kinds != before and request.alarm in _ENFORCED:
+            self.latest_kinds = self.kinds - before
+            self.is_newly_raised = bool(self.latest_kinds)
         return changed
 
     def _change(
@@ -76,7 +89,7 @@ class Alarms:
 
     def is_up(self, kind: AlarmType) -> bool:
         """Return whether any member has an active alarm of this kind."""
-        return kind in self._kinds
+        return kind in self.kinds
 
 
 def alarm_name(kind: int) -> str:

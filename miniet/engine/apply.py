@@ -2,6 +2,11 @@
 
 Source: etcd v3.4.9 etcdserver/apply.go. `Applier` does its checks in the order of
 etcd's chain of appliers (corrupt, no space, auth, quota, backend).
+
+Up to 3.5, an alarm replaces that chain, which drops some of the checks. Under the rules
+of such a release they are skipped here too, because a committed entry must have the
+same outcome on all members. The server runs `check_fully` before it proposes a request,
+so miniet's own clients cannot exploit that.
 """
 
 from collections.abc import Callable
@@ -156,14 +161,44 @@ class Applier:
 
     def _check(self, request: Request, identity: Identity | None) -> bool:
         """Reject a request that must not run; return whether it fits the quota."""
-        if self.alarms.is_up(_CORRUPT) and isinstance(request, _REFUSED_WHEN_CORRUPT):
-            raise CorruptError
+        alarms, release = self.alarms, self.release
+        cost_bytes = _cost_bytes(request, release.counts_nested_puts)
+        if alarms.kinds:
+            kinds = alarms.kinds if release.combines_alarms else alarms.latest_kinds
+            _check_alarms(kinds, request, cost_bytes)
+        if self.auth.is_enabled and (
+            release.authorizes_during_alarms or not alarms.is_newly_raised
+        ):
+            self.authorization.check(identity, request, release)
+        return not cost_bytes or self.quota.allows(self.backend.size_bytes, cost_bytes)
+
+    def check_fully(self, request: Request, identity: Identity | None) -> None:
+        """Check every active alarm and every permission, whatever the release.
+
+        Raises:
+            CorruptError, NoSpaceError: an alarm rejects the request.
+            RequestError: the user lacks a permission.
+        """
         cost_bytes = _cost_bytes(request, self.release.counts_nested_puts)
-        if cost_bytes and self.alarms.is_up(_NOSPACE):
-            raise NoSpaceError
+        _check_alarms(self.alarms.kinds, request, cost_bytes)
         if self.auth.is_enabled:
             self.authorization.check(identity, request)
-        return not cost_bytes or self.quota.allows(self.backend.size_bytes, cost_bytes)
+
+    def may_skip_checks(self, request: Request) -> bool:
+        """Return whether a request that fails `check_fully` might still be applied."""
+        release = self.release
+        if self.alarms.kinds and not release.combines_alarms:
+            return True
+        if not self.auth.is_enabled:
+            return False
+        if isinstance(request, TxnRequest) and not release.authorizes_txn_put_options:
+            return True
+        # An alarm may be raised before the request is applied. Either alarm rejects a
+        # request that needs space.
+        return not (
+            release.authorizes_during_alarms
+            or _cost_bytes(request, release.counts_nested_puts)
+        )
 
     def _put(self, request: PutRequest) -> PutResult:
         if request.lease:
@@ -258,6 +293,13 @@ def depends_on_release(request: Request, identity: Identity | None) -> bool:
         permission = request.arguments[1]
         return permission is not None and not permission.is_valid
     return request.kind in PASSWORD_KINDS and request.arguments[1] == ""
+
+
+def _check_alarms(kinds: frozenset[int], request: Request, cost_bytes: int) -> None:
+    if _CORRUPT in kinds and isinstance(request, _REFUSED_WHEN_CORRUPT):
+        raise CorruptError
+    if cost_bytes and _NOSPACE in kinds:
+        raise NoSpaceError
 
 
 def _cost_bytes(request: Request, counts_nested: bool) -> int:

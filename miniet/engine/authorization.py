@@ -4,7 +4,7 @@ A txn needs the permissions of both branches, whichever will run.
 
 Older etcd releases skip some checks within a txn. Under the rules of such a release,
 `check` skips them too, because a committed entry must have the same outcome on all
-members. The server then runs the full `check_operation` before it proposes a txn, so
+members. The server then runs the full check before it proposes a txn, so
 miniet's own clients cannot exploit the skipped checks.
 
 Source: etcd v3.6.14 server/etcdserver/apply/apply_auth.go.
@@ -35,20 +35,15 @@ _STRICT: Final = release_of(NEWEST_RELEASE)
 class Authorization:
     """Checks requests against the permissions of the user who made them."""
 
-    def __init__(
-        self,
-        auth: AuthStore,
-        access: Access,
-        lessor: Lessor,
-        release: Release = _STRICT,
-    ) -> None:
-        self.release = release
+    def __init__(self, auth: AuthStore, access: Access, lessor: Lessor) -> None:
         self.auth = auth
         self._access = access
         self._lessor = lessor
 
-    def check(self, identity: Identity | None, request: Request) -> None:
-        """Reject a committed request if its user lacks the permission.
+    def check(
+        self, identity: Identity | None, request: Request, release: Release = _STRICT
+    ) -> None:
+        """Reject a request if its user lacks a permission that `release` checks.
 
         Requests that have no keys, such as compactions, were checked before they were
         proposed.
@@ -59,7 +54,7 @@ class Authorization:
         if isinstance(request, _KEYED):
             self.check_operation(identity, request)
         elif isinstance(request, TxnRequest):
-            self._check_txn(identity, request, self.release)
+            self._check_txn(identity, request, release)
         elif isinstance(request, LeaseRevokeRequest):
             self.check_lease_writes(identity, request.lease_id)
         elif isinstance(request, AuthRequest):

@@ -335,6 +335,23 @@ class Engine:
         """
         self._space.check(cost_bytes)
 
+    def check_fully(
+        self, kind: AnyKind, body: bytes, request: Request, identity: Identity | None
+    ) -> None:
+        """Reject a request that an alarm or a missing permission forbids now.
+
+        The error is the one that `propose` would return if no check were skipped.
+        """
+        try:
+            self._applier.check_fully(request, identity)
+        except RequestError:
+            self._proposals.check_size(kind, body, identity)
+            raise
+
+    def may_skip_checks(self, request: Request) -> bool:
+        """Return whether `rules` might apply a request that fails `check_fully`."""
+        return self._applier.may_skip_checks(request)
+
     def propose(
         self,
         kind: AnyKind,

@@ -128,6 +128,12 @@ class Proposals:
             self._batch.append(Proposal(parts, request_id, request, identity))
             self._waiters.add(request_id, answer, self._clock.monotonic_s())
 
+    def check_size(self, kind: AnyKind, body: bytes, identity: Identity | None) -> None:
+        """Raise `RequestTooLargeError` if `propose` would refuse a client's request."""
+        size = sum(map(len, encode(kind, self._ids.next(), body, identity)))
+        if size > self._request_bytes_max:
+            raise RequestTooLargeError(size, self._request_bytes_max)
+
     def hand_over(self) -> None:
         """Pass the waiting requests to raft, if there is a leader.
 

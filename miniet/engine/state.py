@@ -72,9 +72,7 @@ class State:
             validates_ranges=config.release.validates_permission_ranges,
         )
         self.access = Access(self.auth)
-        self.authorization = Authorization(
-            self.auth, self.access, self.lessor, config.release
-        )
+        self.authorization = Authorization(self.auth, self.access, self.lessor)
         self.consistent_index = ConsistentIndex(
             backend, with_raft_state=config.release.stores_raft_state
         )
@@ -100,7 +98,7 @@ class State:
 
     def follow(self, release: Release) -> None:
         """Apply further entries by the rules of `release`."""
-        self.applier.release = self.authorization.release = release
+        self.applier.release = release
         self.auth.validates_ranges = release.validates_permission_ranges
         self.versions.note(release)
 

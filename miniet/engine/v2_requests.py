@@ -8,9 +8,12 @@ request, without an `InternalRaftRequest` around it:
 
 All other v2 requests change data of v2 clients.
 
-etcd 3.4 panics if these two writes come as v3 requests, and 3.7 panics if they come as
-v2 requests. Both panic again at every restart. So the cluster version decides which
-format is written.
+etcd 3.4 panics if these two writes come as v3 requests. If they come as v2 requests,
+3.7.0 to 3.7.3 panic, and later releases ignore them. A panic recurs at every restart.
+So the cluster version decides which format is written.
+
+miniet applies both formats under the rules of any release. The members of a 3.7 cluster
+have repeated these writes as v3 requests, so the old entries have no lasting effect.
 """
 
 import json

@@ -93,7 +93,7 @@ def check_peer_version(version: str, release: Release) -> None:
     An unknown version passes the check.
 
     Raises:
-        DataError: that member would crash on the entries that `release` writes.
+        DataError: that member cannot apply the entries that `release` writes.
     """
     try:
         peer = release_of(version)

@@ -4,7 +4,6 @@ All its calls go through the log, reads included. The log holds only password ha
 except in a 3.4 cluster: etcd 3.4 reads only the plaintext, so entries there carry both.
 """
 
-import asyncio
 import os
 import secrets
 from base64 import b64encode
@@ -17,7 +16,7 @@ from google.protobuf.message import Message
 
 from miniet.auth.errors import AuthenticationFailedError
 from miniet.common.schema import NAME_BYTES_MAX
-from miniet.engine.auth_calls import AuthKind
+from miniet.engine.auth_calls import AuthKind, read_auth_request
 from miniet.pb import raft_internal_pb2, rpc_pb2
 from miniet.server.member.driver import Driver
 from miniet.server.rpc.method import Call, Method, Unchecked, unary
@@ -166,10 +165,8 @@ class AuthService(Service):
 
         return unary(f"/etcdserverpb.Auth/{name}", Unchecked.BY_REQUEST, handle)
 
-    def _propose(
-        self, call: Call, kind: AuthKind, request: Message
-    ) -> asyncio.Future[Any]:
-        identity = self._callers.identity(call)
+    async def _propose(self, call: Call, kind: AuthKind, request: Message) -> Any:
+        self._callers.identity(call)  # an invalid token is the first error
         if len(getattr(request, "name", "").encode()) > NAME_BYTES_MAX:
             # Every etcd member would crash when applying such a long name.
             raise CallError(
@@ -182,9 +179,13 @@ class AuthService(Service):
             raise CallError(
                 Code.UNIMPLEMENTED, "AuthStatus needs cluster version 3.5 or later"
             )
+        body = request.SerializeToString()
         if kind == AuthKind.STATUS and not self._release.auth_status_needs_root:
             identity = self._engine.access.server_identity()
-        return self._driver.propose(kind, request.SerializeToString(), None, identity)
+        else:
+            await self._check_write(call, kind, body, read_auth_request(kind, request))
+            identity = self._callers.identity(call)
+        return await self._driver.propose(kind, body, None, identity)
 
     async def _check_password(self, user: str, password: str) -> None:
         """Reject a wrong password; an unknown user takes equally long to reject."""

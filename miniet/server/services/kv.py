@@ -1,7 +1,6 @@
 """The service `etcdserverpb.KV`."""
 
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
@@ -12,9 +11,13 @@ from miniet.engine.request_codec import (
     read_put,
     txn_request,
 )
-from miniet.engine.requests import PutRequest, RequestKind, TxnRequest
+from miniet.engine.requests import (
+    CompactionRequest,
+    PutRequest,
+    RequestKind,
+    TxnRequest,
+)
 from miniet.engine.results import DeleteRangeResult, OpResult, PutResult, TxnResult
-from miniet.errors import RequestError
 from miniet.mvcc import RangeResult, ReadTxn
 from miniet.pb import rpc_pb2
 from miniet.server.member.driver import Driver
@@ -114,6 +117,8 @@ class KvService(Service):
         body, record = request
         self._engine.check_quota(quota.put_cost_bytes(record))
         validation.check_put(record)
+        if self._engine.alarms.kinds:  # no release applies a put without permission
+            await self._check_write(call, RequestKind.PUT, body, record)
         identity = self._callers.identity(call) if self._auth.is_enabled else None
         result: PutResult = await self._driver.propose(
             RequestKind.PUT, body, record, identity
@@ -126,12 +131,11 @@ class KvService(Service):
         """Delete keys."""
         record = delete_range_request(request)
         validation.check_range(record)
+        body = request.SerializeToString()
+        await self._check_write(call, RequestKind.DELETE_RANGE, body, record)
         range_total = self._engine.store.range_total
         result: DeleteRangeResult = await self._driver.propose(
-            RequestKind.DELETE_RANGE,
-            request.SerializeToString(),
-            record,
-            self._callers.identity(call),
+            RequestKind.DELETE_RANGE, body, record, self._callers.identity(call)
         )
         self._observe(record, result, range_total, call)
         return await self._encode_large(result) if is_large(result) else result
@@ -158,8 +162,7 @@ class KvService(Service):
             execute = partial(txn.execute_steps, record, store, lessor, self._release)
             result = await self._read(call, record, execute)
         else:
-            if self._auth.is_enabled:
-                await self._authorize_early(call, record)
+            await self._check_write(call, RequestKind.TXN, body, record)
             identity = self._callers.identity(call)
             result = await self._driver.propose(RequestKind.TXN, body, record, identity)
         self._observe(record, result, range_total, call)
@@ -169,33 +172,14 @@ class KvService(Service):
         _drop_excess(request, self._txn_ops_max)
         return txn_request(request)
 
-    async def _authorize_early(self, call: Call, record: TxnRequest) -> None:
-        """Check a txn's permissions before proposing it, so members cannot disagree.
-
-        Without this check, some members could deny the txn while others apply it. There
-        are two causes. Older releases skip some permission checks when they apply a
-        txn; see `engine.authorization`. Up to 3.6, an etcd member also skips the range
-        operations of a txn that another member proposed.
-        """
-        check = self._engine.authorization.check_operation
-        if self._engine.rules.authorizes_txn_put_options:
-            if not self._engine.has_peers:
-                return
-            # A denial may be due to stale permissions, so check again below, after
-            # catching up.
-            with suppress(RequestError):
-                check(self._callers.identity(call), record)
-                return
-        await self._driver.read_point()
-        check(self._callers.identity(call), record)
-
     async def compact(
         self, call: Call, request: rpc_pb2.CompactionRequest
     ) -> rpc_pb2.CompactionResponse:
         """Remove old revisions; with `physical`, wait until they are deleted."""
-        result = await self._driver.propose(
-            RequestKind.COMPACTION, request.SerializeToString()
-        )
+        body = request.SerializeToString()
+        record = CompactionRequest(request.revision, request.physical)
+        await self._check_write(call, RequestKind.COMPACTION, body, record)
+        result = await self._driver.propose(RequestKind.COMPACTION, body)
         return rpc_pb2.CompactionResponse(header=self._header(result.revision))
 
 

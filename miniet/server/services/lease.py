@@ -23,7 +23,7 @@ from miniet.auth import Identity
 from miniet.common.protowire import varint
 from miniet.common.steps import Steps, drain, sort_steps
 from miniet.engine.quota import LEASE_GRANT_COST_BYTES
-from miniet.engine.requests import RequestKind
+from miniet.engine.requests import LeaseGrantRequest, LeaseRevokeRequest, RequestKind
 from miniet.pb import rpc_pb2
 from miniet.server.member.driver import Driver
 from miniet.server.member.leader_calls import LeaderCalls
@@ -86,9 +86,10 @@ class LeaseService(Service):
         if request.ID == 0:
             engine = self._engine
             request.ID = engine.request_ids.next_lease_id(engine.lessor.lookup)
-        result = await self._driver.propose(
-            RequestKind.LEASE_GRANT, request.SerializeToString()
-        )
+        body = request.SerializeToString()
+        record = LeaseGrantRequest(request.ID, request.TTL)
+        await self._check_write(call, RequestKind.LEASE_GRANT, body, record)
+        result = await self._driver.propose(RequestKind.LEASE_GRANT, body)
         self._durations.lease_ttl_s.observe(result.ttl_s)
         return rpc_pb2.LeaseGrantResponse(
             header=self._header(result.revision), ID=result.lease_id, TTL=result.ttl_s
@@ -98,9 +99,10 @@ class LeaseService(Service):
         self, call: Call, request: rpc_pb2.LeaseRevokeRequest
     ) -> rpc_pb2.LeaseRevokeResponse:
         """End a lease and delete its keys."""
-        identity = self._callers.identity(call)
+        body, record = request.SerializeToString(), LeaseRevokeRequest(request.ID)
+        await self._check_write(call, RequestKind.LEASE_REVOKE, body, record)
         result = await self._driver.propose(
-            RequestKind.LEASE_REVOKE, request.SerializeToString(), identity=identity
+            RequestKind.LEASE_REVOKE, body, identity=self._callers.identity(call)
         )
         return rpc_pb2.LeaseRevokeResponse(header=self._header(result.revision))
 

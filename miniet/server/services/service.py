@@ -1,11 +1,14 @@
 """`Service`: the base class of services, with the driver and response headers."""
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Protocol
 
 from miniet.common.steps import Steps
-from miniet.engine.requests import TxnOp
+from miniet.engine.errors import LeaderChangedError
+from miniet.engine.requests import AnyKind, Request, TxnOp
 from miniet.engine.results import OpResult
+from miniet.errors import RequestError
 from miniet.mvcc import ReadTxn
 from miniet.pb import rpc_pb2
 from miniet.server.member.driver import Driver
@@ -60,6 +63,42 @@ class Service:
             return begin(view)
 
         return await self._driver.read(begin_checked)
+
+    async def _check_write(
+        self, call: Call, kind: AnyKind, body: bytes, request: Request
+    ) -> None:
+        """Check alarms and permissions before proposing, so members cannot disagree.
+
+        Otherwise, some members could reject the request while others apply it. Older
+        releases skip some checks when they apply an entry; see `engine.apply` and
+        `engine.authorization`. Up to 3.6, an etcd member also skips the range
+        operations of a txn that another member proposed.
+
+        Do not await between this check and the proposal.
+        """
+        engine = self._engine
+        if not self._auth.is_enabled and not engine.alarms.kinds:
+            return
+        if not engine.may_skip_checks(request):
+            if not engine.has_peers:
+                return
+            # A rejection may be due to stale state, so check again below, after
+            # catching up.
+            with suppress(RequestError):
+                engine.check_fully(kind, body, request, self._callers.identity(call))
+                return
+        await self._catch_up()
+        engine.check_fully(kind, body, request, self._callers.identity(call))
+
+    async def _catch_up(self) -> None:
+        """Wait until all acknowledged writes are applied, even across an election."""
+        is_current = False
+        while not is_current:
+            with suppress(LeaderChangedError):
+                await self._driver.read_point()
+                is_current = True
+        while self._engine.store.is_loading:
+            await self._driver.wait_idle()
 
     def _observe(
         self, request: TxnOp, result: OpResult, range_total: int, call: Call

@@ -4,15 +4,17 @@ A comparison of random commands (`lockstep.py`) steers around each of these, or 
 it by a field of `Release`; see docs/compatibility.md.
 """
 
+import math
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from miniet.pb import rpc_pb2
 from tests.conformance.api.conftest import servers
 from tests.conformance.api.releases import Release
 from tests.conformance.api.targets import MINIET_ON_DISK, Target, running
-from tests.support.api_client import Refusal
+from tests.support.api_client import Refusal, path_of
 
 EACH = servers(MINIET_ON_DISK)
 
@@ -111,3 +113,15 @@ def test_only_miniet_cancels_a_watch_from_a_negative_revision_after_compacting_a
     assert stream.receive().watch_id == 1
     server.call("Put", key=b"a")
     assert stream.receive().watch_id == 1
+
+
+def test_explicitly_empty_range_end_reads_later_keys_only_on_older_etcds(
+    server: Target,
+) -> None:
+    server.put_all((b"a", b""), (b"b", b""))
+    # Protobuf libraries omit an empty field, so append `range_end` to the encoding.
+    request = rpc_pb2.RangeRequest(key=b"a").SerializeToString() + b"\x12\x00"
+    encoded = server.channel.unary_unary(path_of("Range"))(request, timeout=10)
+    first_fixed = {5: 37, 6: 18, 7: 0}.get(server.release.minor, math.inf)
+    reads_on = is_etcd(server) and server.release.patch < first_fixed
+    assert rpc_pb2.RangeResponse.FromString(encoded).count == (2 if reads_on else 1)

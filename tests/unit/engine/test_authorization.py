@@ -13,10 +13,13 @@ from miniet.auth.errors import (
     PermissionDeniedError,
 )
 from miniet.engine.auth_calls import AuthKind, AuthRequest
+from miniet.engine.errors import CorruptError, NoSpaceError
 from miniet.engine.request_codec import decode, encode
 from miniet.engine.requests import AnyKind, RequestKind
 from miniet.engine.results import AuthResult, LeaseRevokeResult, PutResult
 from miniet.pb import auth_pb2, raft_internal_pb2, rpc_pb2
+from miniet.releases import release_of
+from tests.support import alarm_histories
 from tests.support.engine_rig import EngineRig
 from tests.support.stores import ETCD_3_6
 
@@ -222,6 +225,47 @@ def test_permitted_lease_revoke_returns_a_revoke_result(rig: EngineRig) -> None:
     request = rpc_pb2.LeaseRevokeRequest(ID=8)
     answer = as_user(rig, "ann", RequestKind.LEASE_REVOKE, request)
     assert isinstance(answer, LeaseRevokeResult)
+
+
+# ---- during alarms
+
+OUTCOMES = {
+    PermissionDeniedError: alarm_histories.DENIED,
+    NoSpaceError: alarm_histories.NO_SPACE,
+    CorruptError: alarm_histories.CORRUPT,
+}
+
+
+@pytest.mark.parametrize("version", ["3.4.23", "3.5.35", "3.5.36", "3.6.0"])
+@pytest.mark.parametrize("history", alarm_histories.HISTORIES)
+def test_alarms_change_the_checks_of_an_entry_as_in_the_followed_release(
+    rig: EngineRig, history: str, version: str
+) -> None:
+    for step in history.split():
+        if step == "restart":
+            rig = rig.restarted(crash=False).started()
+        else:
+            alarm = rpc_pb2.AlarmRequest(**alarm_histories.alarm_fields(step))
+            rig.propose(RequestKind.ALARM, alarm)
+    rig.engine.follow(release_of(version))
+
+    def outcome(kind: AnyKind, message: Message) -> str:
+        answer = as_user(rig, "ann", kind, message)
+        is_error = isinstance(answer, Exception)
+        return OUTCOMES[type(answer)] if is_error else alarm_histories.APPLIED
+
+    of_put, of_delete, of_role = alarm_histories.outcomes_after(history, version)
+    in_txn = txn(rpc_pb2.RequestOp(request_delete_range={"key": b"z"}))
+    assert outcome(*DENIED["put"]) == of_put
+    assert outcome(*DENIED["revoke a lease of others"]) == of_delete
+    assert outcome(*DENIED["delete"]) == outcome(RequestKind.TXN, in_txn) == of_delete
+    assert outcome(*DENIED["switch authentication off"]) == of_role
+
+
+@pytest.mark.parametrize("pair", ["3.5.35 3.5.36", "3.5.37 3.6.18"])
+def test_releases_that_differ_during_alarms_have_different_rules(pair: str) -> None:
+    old, new = map(release_of, pair.split())
+    assert old.apply_rules != new.apply_rules
 
 
 # ---- what is in the log

@@ -195,8 +195,15 @@ MUTATIONS = (
     _apply(
         name="engine/alarm-ignored",
         breaks="writes pass while the alarm of no space is up",
-        old="        if cost_bytes and self.alarms.is_up(_NOSPACE):\n",
-        new="        if cost_bytes < 0 and self.alarms.is_up(_NOSPACE):\n",
+        old="    if cost_bytes and _NOSPACE in kinds:\n",
+        new="    if cost_bytes < 0 and _NOSPACE in kinds:\n",
+    ),
+    _apply(
+        name="engine/checks-during-alarm",
+        breaks="a member denies a delete that etcd 3.4 applies during an alarm",
+        old="release.authorizes_during_alarms or not alarms.is_newly_raised",
+        new="release.authorizes_during_alarms or alarms is not None",
+        tests=("tests/unit/engine/test_authorization.py",),
     ),
     _apply(
         name="engine/alarm-not-raised",
