@@ -17,7 +17,12 @@ from miniet.releases import release_of
 from miniet.server.errors import ConfigError
 from miniet.server.member.bootstrap import has_log, wal_directory_of
 from miniet.server.member.received import finish_install
-from miniet.server.member.takeover import load_log, members_of_log, take_over
+from miniet.server.member.takeover import (
+    database_to_use,
+    load_log,
+    members_of_log,
+    take_over,
+)
 from miniet.server.settings.config import Config
 from miniet.server.settings.keywords import data_dir_of
 
@@ -63,7 +68,7 @@ def isolated(
         raise ConfigError(f"an etcd is using {root}; stop it, or {_USE_SNAPSHOT}")
     log = load_log(wal, place.snapshots)
     _check_alone(config, log, set())
-    _check_release(config, database)
+    _check_release(config, database_to_use(database, log.snapshot().index))
     with TemporaryDirectory() as copy:
         report(
             f"copying etcd's data ({size(place.total_bytes())}) to {copy}; the trace "

@@ -52,7 +52,7 @@ from miniet.server.member.logged_passwords import hash_truncated
 from miniet.server.member.new_cluster import check_voter, leave_others
 from miniet.server.member.ports import Network
 from miniet.server.member.received import finish_install
-from miniet.server.member.takeover import take_over
+from miniet.server.member.takeover import database_to_use, take_over
 from miniet.server.member.tokens import tokens_of
 from miniet.server.rpc.recorders import CallMetrics, Durations
 from miniet.server.rpc.statistics import NetworkStatistics, ServerStatistics
@@ -497,12 +497,8 @@ def _open_log(
         wal, contents, snapshot = _read_repaired_log(directory, snapshots, open_wal)
         try:
             identity = _identity_in(directory, contents)
-            if snapshot is not None and not database.exists():
-                raise DataError(
-                    "the database file is missing, but a raft snapshot exists",
-                    path=os.fspath(database),
-                    remedy="restore the database file or the whole data directory",
-                )
+            if snapshot is not None:
+                database_to_use(database, snapshot.index)  # raises if it is lost
             snapshots.remove_unfinished()
         except BaseException:
             wal.close()

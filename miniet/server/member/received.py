@@ -51,18 +51,18 @@ class ReceivedDatabases:
     def _keep(self, index: int, converted: Path) -> None:
         # Rename on the event loop, not in the conversion thread, because the file must
         # not change while `install` switches to it.
-        converted.replace(_path(self._backend.path, index))
+        converted.replace(received_path(self._backend.path, index))
         self._indexes.add(index)
 
     async def install(self, index: int) -> None:
         """Switch the backend to a received file; running backups keep the old file."""
-        self._backend.replace(_path(self._backend.path, index))
+        self._backend.replace(received_path(self._backend.path, index))
 
     def drop_up_to(self, applied_index: int) -> None:
         """Delete received databases up to `applied_index`; raft will never use them."""
         while self._indexes and (index := min(self._indexes)) <= applied_index:
             self._indexes.remove(index)
-            _path(self._backend.path, index).unlink(missing_ok=True)
+            received_path(self._backend.path, index).unlink(missing_ok=True)
 
 
 def _convert(path: Path, index: int, *, sync: bool) -> None:
@@ -92,7 +92,7 @@ def finish_install(backend: Path, snapshot_index: int) -> None:
     database, if still present, becomes the backend. Databases of other snapshots were
     never used, and are removed.
     """
-    received = _path(backend, snapshot_index)
+    received = received_path(backend, snapshot_index)
     if received.exists():
         received.rename(backend)
         sync_directory(backend.parent)
@@ -100,5 +100,6 @@ def finish_install(backend: Path, snapshot_index: int) -> None:
         leftover.unlink()
 
 
-def _path(backend: Path, index: int) -> Path:
+def received_path(backend: Path, index: int) -> Path:
+    """Return where the leader's database for the raft snapshot at `index` is kept."""
     return backend.with_name(f"{index:016x}.snap.db")

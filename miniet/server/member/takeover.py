@@ -21,6 +21,7 @@ from miniet.common.schema import (
     MEMBERS_BUCKET,
     META_BUCKET,
 )
+from miniet.common.system import is_wal_locked
 from miniet.common.terminal import get_logger
 from miniet.engine.apply import depends_on_release
 from miniet.engine.auth_calls import AuthRequest
@@ -37,6 +38,7 @@ from miniet.raft import (
     decode_conf_change,
 )
 from miniet.server.member.lost_updates import with_lost_updates
+from miniet.server.member.received import received_path
 from miniet.server.settings.config import Config
 from miniet.wal import (
     SnapshotDamagedError,
@@ -52,55 +54,144 @@ logger = get_logger(__name__)
 
 _CONVERT = "--convert-etcd-data (convert_etcd_data=True)"
 _COPY = "serve a snapshot from a new directory (`etcdutl snapshot restore`)"
+_RESTORE = (
+    f"restore the whole data directory from a backup, or {_COPY}; if the cluster still "
+    "has quorum, remove this member and add it again with an empty directory instead"
+)
 
 
-def check_directory(config: Config, database: Path, wal: Path) -> None:
-    """Refuse the data of a real etcd, unless it may be converted. This only reads.
+def check_directory(
+    config: Config, database: Path, wal: Path, other_way: str = _COPY
+) -> None:
+    """Refuse the data of a real etcd, unless it may and can be converted.
 
+    This only reads. The error advises a conversion only if nothing else prevents one.
+
+    Args:
+        other_way: what the user can do instead of converting the data.
     Raises:
         DataError: the data is or may be an etcd's, is damaged, or needs `--emulate`.
     """
-    if config.convert_etcd_data:
-        if not config.emulates_exactly:
-            _check_replay(database, wal)
-    elif is_bolt_file(database):
-        if not (_is_being_converted(database) or _is_restored(database.parent, wal)):
+    ways = f"read it with `miniet inspect`, {other_way}, or"
+    convert = f"pass {_CONVERT} to convert it, after which etcd cannot open it"
+    root = os.fspath(database.parents[2])
+    if is_etcd := is_bolt_file(database):
+        if not config.convert_etcd_data and (
+            _is_being_converted(database) or _is_restored(database.parent, wal)
+        ):
+            return
+        if not any(wal.glob("*.wal")):
             raise DataError(
-                "this is a real etcd's data",
-                path=os.fspath(database.parents[2]),
-                remedy=f"read it with `miniet inspect`, {_COPY}, or pass {_CONVERT} "
-                "to convert it, after which etcd cannot open it",
+                "the WAL is missing, but a real etcd's database exists",
+                path=os.fspath(wal),
+                remedy=f"check --wal-dir, restore the WAL, or {_COPY}",
             )
-    elif database.exists() and database.stat().st_size:
+        if _is_in_use(wal):  # its files may change while they are read
+            remedy = f"{ways} stop etcd and {convert}"
+            raise DataError("a real etcd is using this data", path=root, remedy=remedy)
+    elif _has_contents(database):
         if not is_lmdb_file(database):
             # The file may be an etcd's, so report its damage before the WAL is opened.
             open_tree_file(database).close()
-    else:
-        # Both programs write the same WAL. miniet creates its database before it
-        # writes an entry.
-        with suppress(WalMissingError):
-            if load_log(wal, database.parent).last_index():
-                raise DataError(
-                    "the database file is missing, and the WAL may be a real etcd's",
-                    path=os.fspath(database),
-                    remedy="restore the file, read the rest with `miniet inspect`, "
-                    f"{_COPY}, or pass {_CONVERT} to rebuild the file for miniet",
-                )
+        return
+    try:
+        log = load_log(wal, database.parent)
+    except WalMissingError:
+        if is_etcd:
+            raise
+        return
+    used = database_to_use(database, log.snapshot().index)
+    if is_bolt_file(used):
+        _check_convertible(config, used, wal, log)
+    if config.convert_etcd_data:
+        return
+    if is_etcd or is_bolt_file(used):
+        remedy = f"{ways} {convert}"
+        raise DataError("this is a real etcd's data", path=root, remedy=remedy)
+    # Both programs write the same WAL. miniet creates its database before it writes an
+    # entry.
+    if used == database and log.last_index():
+        raise DataError(
+            f"{_loss_of(database)}, and the WAL may be a real etcd's",
+            path=os.fspath(database),
+            remedy="restore the file, read the rest with `miniet inspect`, "
+            f"{other_way}, or pass {_CONVERT} to rebuild the file for miniet",
+        )
 
 
-def _check_replay(database: Path, wal: Path) -> None:
+def database_to_use(database: Path, snapshot_index: int) -> Path:
+    """Return the file that will be the backend of a log that starts after this index.
+
+    Raises:
+        DataError: the database is lost, and the log cannot rebuild it.
+    """
+    if (received := received_path(database, snapshot_index)).exists():
+        return received
+    if snapshot_index and not _has_contents(database):
+        raise DataError(
+            f"{_loss_of(database)}, but a raft snapshot exists, so startup cannot "
+            "rebuild it from the WAL",
+            path=os.fspath(database),
+            remedy=_RESTORE,
+        )
+    return database
+
+
+def _has_contents(database: Path) -> bool:
+    return database.exists() and database.stat().st_size > 0
+
+
+def _loss_of(database: Path) -> str:
+    return f"the database file is {'empty' if database.exists() else 'missing'}"
+
+
+def _is_in_use(wal: Path) -> bool:
+    with max(wal.glob("*.wal")).open("rb") as newest:
+        return bool(is_wal_locked(newest.fileno()))
+
+
+def _check_convertible(
+    config: Config, database: Path, wal: Path, log: MemoryStorage
+) -> None:
+    """Refuse a bbolt file on which miniet could not start after converting it."""
+    version, _, applied_index = _read_cluster(database)
+    _check_version(config, database, version)
+    if applied_index < log.snapshot().index:
+        # etcd leaves such a file when it fails to start on a lost database.
+        raise DataError(
+            f"the database ends at index {applied_index}, before the raft snapshot at "
+            f"{log.snapshot().index}",
+            path=os.fspath(database),
+            remedy=_RESTORE,
+        )
+    if applied_index > log.last_index():
+        raise DataError(
+            f"the WAL does not reach index {applied_index}, where the database ends",
+            path=os.fspath(wal),
+            remedy=_RESTORE,
+        )
+    if not config.emulates_exactly:
+        _check_replay(database, wal, log)
+
+
+def _check_version(config: Config, database: Path, version: str) -> None:
+    try:
+        check_cluster_version(version, config.release)
+    except DataError as error:
+        error.path = os.fspath(database)
+        raise
+
+
+def _check_replay(database: Path, wal: Path, log: MemoryStorage) -> None:
     """Refuse to replay an entry whose outcome depends on etcd's patch release.
 
     The directory does not record that release, and the peers may be down.
     """
-    if not is_bolt_file(database) or not wal.is_dir():
-        return
     version, _, applied_index = _read_cluster(database)
     # Releases disagree only about authentication, and about what NOSPACE rejects.
     with closing(open_tree_file(database)) as file:
         has_auth = dict(file.pairs(AUTH_BUCKET)).get(AUTH_ENABLED_KEY) == b"\x01"
         may_reject = has_auth or any(file.pairs(ALARM_BUCKET))
-    log = load_log(wal, database.parent)
     first, end = max(applied_index + 1, log.first_index()), log.last_index() + 1
     for entry in log.entries(first, end, NO_LIMIT) if first < end else ():
         if entry.type != EntryType.NORMAL or not entry.data:

@@ -23,6 +23,7 @@ pytestmark = pytest.mark.etcd
 DB = "member/snap/db"
 MINIET_SCRIPT = str(Path(sys.executable).with_name("miniet"))
 WAYS_FORWARD = r"miniet inspect.*a snapshot.*--convert-etcd-data.*convert_etcd_data"
+NO_FLAG = r"^(?!.*--convert).*"
 PAIR = {"key": "aw==", "value": "dg=="}
 
 
@@ -78,8 +79,51 @@ def test_damaged_directory_is_refused_without_a_repair(etcd, loss):
         database.unlink()
     elif loss != "torn write":
         database.write_bytes(b"" if loss == "empty db" else bytes(1 << 15))
-    match = "snap/db: " if loss == "damaged db" else WAYS_FORWARD
-    assert_refused(etcd.data_dir, etcd.data_dir, match)
+    matches = {"damaged db": "snap/db: ", "no WAL": f"{NO_FLAG}check --wal-dir"}
+    assert_refused(etcd.data_dir, etcd.data_dir, matches.get(loss, WAYS_FORWARD))
+
+
+def test_flag_is_not_advised_for_data_of_a_newer_release(etcd):
+    match = f"{NO_FLAG}--emulate=3.6"
+    assert_refused(etcd.data_dir, etcd.data_dir, match, emulate="3.5")
+
+
+def test_flag_is_not_advised_if_the_wal_has_lost_entries(etcd, tmp_path):
+    wal = etcd.data_dir / "member/wal"
+    older = shutil.copytree(wal, tmp_path / "older")
+    with etcd:
+        etcd.post("/v3/kv/put", PAIR)
+    match = f"{NO_FLAG}does not reach"
+    assert_refused(tmp_path, etcd.data_dir, match, wal_dir=str(older))
+
+
+def test_database_that_etcd_recreated_beside_a_raft_snapshot_is_not_converted(tmp_path):
+    data, saved = tmp_path / "infra1", tmp_path / "saved"
+    options = {"command": program("etcd", "3.6"), "flags": ["--snapshot-count=1"]}
+    with miniet.Cluster(1, tmp_path, **options) as cluster:
+        [member] = cluster.members
+        for _ in range(3):
+            member.client().put("k", "v")
+        saved.write_bytes(b"".join(part.blob for part in member.client().snapshot()))
+        member.stop()
+        original = (data / DB).rename(tmp_path / "original")
+        with pytest.raises(miniet.StartError, match="failed to recover v3 backend"):
+            member.start()
+    for convert in (False, True):
+        match = f"{NO_FLAG}raft snapshot.*etcdutl snapshot restore"
+        assert_refused(data, data, match, convert_etcd_data=convert)
+    restore = program("etcdutl", "3.6"), "snapshot", "restore"
+    run(*restore, saved, f"--data-dir={tmp_path}/new")
+    with miniet.Server(tmp_path / "new") as server:
+        assert server.dump() == {"k": "v"}
+
+    # A database that came with the raft snapshot is as much etcd's as the old one.
+    index = max(data.glob("member/snap/*.snap")).stem.partition("-")[2]
+    original.rename(data / f"member/snap/{index}.snap.db")
+    (data / DB).write_bytes(b"")
+    assert_refused(data, data)
+    with miniet.Server(data, convert_etcd_data=True) as server:
+        assert server.dump() == {"k": "v"}
 
 
 def test_wal_without_a_database_is_replayed_on_request(etcd):
