@@ -17,7 +17,6 @@ from miniet.common.system import unsupported
 from miniet.embedded.cluster.layout import (
     Address,
     checked_flags,
-    has_foreign_data,
     read_addresses,
     save_layout,
 )
@@ -62,7 +61,8 @@ class Cluster:
     Args:
         size: the number of members.
         data_dir: where to keep the data. By default it is written without fsync and
-            discarded on `stop`.
+            discarded on `stop`. miniet refuses the data that real etcds wrote, unless
+            you pass `convert_etcd_data=True`.
         emulate: the etcd release to behave as, such as `"3.5"`.
         flags: extra command-line flags for every member.
         command: a program to run instead of miniet, such as `["/usr/bin/etcd"]`.
@@ -123,7 +123,7 @@ class Cluster:
         # The sides of the current partition. Only members on the same side can reach
         # each other.
         self._sides: Sequence[frozenset[Member]] = ()
-        self._is_started = self._owns_data = False
+        self._is_started = False
         self._to_stop = ExitStack()
 
     @property
@@ -171,18 +171,22 @@ class Cluster:
 
         Raises:
             StartError: a member failed to start, the cluster is already running, or
-                `data_dir` holds a cluster of another size.
+                `data_dir` holds a cluster of another size or a real etcd's data.
         """
         if self._gates or any(member.is_running for member in self.members):
             raise StartError("the cluster is already running")
         check_can_start("the cluster")
         preload_controls()
         try:
-            self._prepare()
+            directory = self._prepare()
+            # Check all members first: each one changes its files as soon as it starts.
+            for member in self.members:
+                member._check_data()
+            # Beside existing data, save the ports only once the members accept them.
+            if not any(member.data_dir.exists() for member in self.members):
+                save_layout(directory, self._addresses)
             self._start_members()
-            if self.data_dir is not None and not self._owns_data:
-                # Write into the user's directory only after the members accepted it.
-                save_layout(Path(self.data_dir), self._addresses, is_foreign=True)
+            save_layout(directory, self._addresses)
             self._add_users()
             self._is_started = True
         except BaseException:  # KeyboardInterrupt, too, must end the processes
@@ -377,8 +381,8 @@ class Cluster:
     def _has_switch(self, name: str) -> bool:
         return not {name, f"{name}=true"}.isdisjoint(f.lstrip("-") for f in self.flags)
 
-    def _prepare(self) -> None:
-        """Create the data directory, proxies and members; register their cleanup."""
+    def _prepare(self) -> Path:
+        """Create the proxies and members, with their cleanup; return the directory."""
         if self.data_dir is None:
             directory = Path(self._to_stop.enter_context(TemporaryDirectory()))
         else:
@@ -387,9 +391,6 @@ class Cluster:
         addresses = self._addresses = read_addresses(
             directory, self._size, self._addresses
         )
-        self._owns_data = not has_foreign_data(directory, addresses)
-        if self._owns_data:
-            save_layout(directory, addresses, is_foreign=False)
         group = ProcessGroup()
         self._to_stop.callback(group.close)
         # Maps each member's advertised peer port to the port on which it really
@@ -426,6 +427,7 @@ class Cluster:
         # a graceful shutdown.
         end = Member.kill if self.data_dir is None else Member.stop
         self._to_stop.callback(self._end_members, end)
+        return directory
 
     def _member(
         self,
@@ -460,20 +462,14 @@ class Cluster:
                 for name, value in settings.items()
             ),
         ]
-        environment = self._environment
-        given = " ".join(map(str, [*self._command, *self.flags]))
         if self.data_dir is None:
             flags.append("--unsafe-no-fsync")
-        elif self._owns_data and "-convert-etcd-data" not in given:
-            # An earlier cluster may have run etcd here, so allow the conversion. Use
-            # the environment: the command may be etcd, which would reject the flag.
-            environment = {"ETCD_CONVERT_ETCD_DATA": "true", **environment}
         return Member(
             address.name,
             [*self._command, *flags, *self.flags],
             client,
             directory,
-            environment,
+            self._environment,
             process_group,
             lambda member: member in self._majority(),
             has_pipe=is_miniet(self._command),

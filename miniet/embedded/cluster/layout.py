@@ -11,11 +11,6 @@ from miniet.server.errors import ConfigError, StartError
 from miniet.server.settings.keywords import as_flags
 
 _PORTS_FILE = "cluster.json"
-_FOREIGN_FILE = "foreign-data"
-"""An empty file that marks member data that the user brought from a real etcd.
-
-miniet's members refuse to start on that data without `convert_etcd_data=True`.
-"""
 MEMBER_FLAGS = {
     "name",
     "data-dir",
@@ -61,26 +56,10 @@ def read_addresses(
     return wanted or _free_addresses(size)
 
 
-def save_layout(
-    directory: Path, addresses: Sequence[Address], *, is_foreign: bool
-) -> None:
-    """Write the members' names and ports to `cluster.json`, if that file is missing.
-
-    Also create or delete the file `foreign-data`, according to `is_foreign`.
-    """
-    if is_foreign:
-        (directory / _FOREIGN_FILE).touch()
-    else:
-        (directory / _FOREIGN_FILE).unlink(missing_ok=True)
+def save_layout(directory: Path, addresses: Sequence[Address]) -> None:
+    """Write the members' names and ports to `cluster.json`, if that file is missing."""
     if not (file := directory / _PORTS_FILE).exists():
         file.write_text(json.dumps([asdict(each) for each in addresses], indent=1))
-
-
-def has_foreign_data(directory: Path, addresses: Sequence[Address]) -> bool:
-    """Return whether a member has data that no `Cluster` created."""
-    if (directory / _PORTS_FILE).exists() and not (directory / _FOREIGN_FILE).exists():
-        return False
-    return any((directory / each.name / "member").exists() for each in addresses)
 
 
 def checked_flags(flags: Sequence[str], settings: Mapping[str, Any]) -> tuple[str, ...]:

@@ -21,6 +21,7 @@ from miniet.embedded.proxy.gate_faults import GateFaults
 from miniet.embedded.setup.own_clients import OwnClients
 from miniet.embedded.setup.preload import is_test_run, restore_unloaded
 from miniet.embedded.setup.security import Users
+from miniet.embedded.setup.stored_data import check_stored_data, has_etcd_database
 from miniet.errors import MinietError
 from miniet.releases import APPLY_LAG_MAX
 from miniet.server.errors import NotRunningError, StartError
@@ -119,6 +120,7 @@ class Member(Controls):
             self._own_url = f"{self._url.rpartition(':')[0]}:{faults.member_port}"
         self._clients = clients or OwnClients(Users(), None)
         self._is_frozen = is_frozen
+        self._has_served_as_etcd = False
         self._advanced_s = 0.0
         self._alarms: list[ExitStack] = []
         self._process: Process | None = None
@@ -206,6 +208,12 @@ class Member(Controls):
                 self.kill()
                 raise
 
+    def _check_data(self) -> None:
+        """Raise `StartError` if this is miniet, and it would refuse an etcd's data."""
+        if self._has_pipe:
+            flags = self._command[len(COMMAND) :]
+            check_stored_data(self.data_dir, flags, self._environment)
+
     def _spawn(self) -> None:
         check_can_start(self.name)
         if not self.log_path.parent.is_dir():
@@ -215,13 +223,19 @@ class Member(Controls):
             )
         self.kill()  # releases the resources of a crashed process
         flag = f"--data-dir={self.data_dir}"
+        environment = self._environment
+        is_given = "-convert-etcd-data" in " ".join(map(str, self._command))
+        if self._has_served_as_etcd and not is_given:
+            # If the command now runs miniet, the user has replaced the program. Use the
+            # environment: the command may still run etcd, which would reject the flag.
+            environment = {"ETCD_CONVERT_ETCD_DATA": "true", **environment}
         with open_private(self.log_path, "wb") as log:
             process = self._process = Process(
                 self._command if flag in self._command else [*self._command, flag],
                 self._process_group,
                 has_pipe=self._has_pipe,
                 output=log,
-                environment=self._environment,
+                environment=environment,
             )
         if self._has_pipe:
             setup = self._is_frozen, self._advanced_s, is_test_run()
@@ -264,6 +278,8 @@ class Member(Controls):
             # The process timed out but did not exit, so there is no fatal error to
             # find.
             raise StartError(f"{self.name} is not serving: {self._log_lines()[-1]}")
+        if not self._has_pipe:
+            self._has_served_as_etcd = has_etcd_database(self.data_dir)
         self._clients.disconnect()
 
     def _unblock_startup(self) -> None:

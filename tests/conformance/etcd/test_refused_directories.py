@@ -6,7 +6,7 @@ import shutil
 import signal
 import subprocess
 import sys
-from contextlib import closing
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 import pytest
@@ -23,6 +23,7 @@ pytestmark = pytest.mark.etcd
 DB = "member/snap/db"
 MINIET_SCRIPT = str(Path(sys.executable).with_name("miniet"))
 WAYS_FORWARD = r"miniet inspect.*a snapshot.*--convert-etcd-data.*convert_etcd_data"
+CLUSTER_WAYS_FORWARD = r"this is a real etcd's.*command=.*convert_etcd_data=True"
 NO_FLAG = r"^(?!.*--convert).*"
 PAIR = {"key": "aw==", "value": "dg=="}
 
@@ -191,50 +192,82 @@ def test_interrupted_conversion_finishes_unless_an_etcd_has_run_since(etcd, tmp_
     assert_refused(etcd.data_dir, etcd.data_dir)
 
 
-@pytest.mark.parametrize(
-    "options",
-    [
-        {},
-        {"convert_etcd_data": True},
-        {"command": [MINIET_SCRIPT, "serve"]},
-        {"command": ["sh", "-c", f'exec {MINIET_SCRIPT} serve "$@"', "wrapper"]},
-    ],
-)
-def test_cluster_converts_the_data_that_a_cluster_created(tmp_path, options):
-    with miniet.Cluster(2, tmp_path, command=program("etcd", "3.6")) as cluster:
+@contextmanager
+def two_members(directory, **options):
+    """Run a cluster, and then kill it: two etcds take seconds to stop together."""
+    with miniet.Cluster(2, directory, **options) as cluster:
+        yield cluster
+        for member in cluster.members:
+            member.kill()
+
+
+@pytest.fixture
+def stored(tmp_path):
+    """The directory of a stopped cluster of two etcds that have the key `k`."""
+    with two_members(tmp_path, command=program("etcd", "3.6")) as cluster:
         cluster.load({"k": "v"})
-    with miniet.Cluster(2, tmp_path, **options) as cluster:
-        assert cluster.dump() == {"k": "v"}
+    return tmp_path
 
 
-def test_cluster_starts_an_etcd_whose_arguments_mention_miniet(tmp_path):
-    command = [program("etcd", "3.6"), "--initial-cluster-token", "miniet"]
-    with miniet.Cluster(1, tmp_path, command=command) as cluster:
-        assert cluster.dump() == {}
-
-
-def test_cluster_converts_other_data_only_on_request(etcd, tmp_path):
-    with miniet.Cluster(1, tmp_path, command=program("etcd", "3.6")) as cluster:
-        endpoints = cluster.endpoints
-    before = fingerprint(etcd.data_dir)
-    for _ in range(2):  # a refused attempt must not make the data the cluster's own
-        with (
-            pytest.raises(miniet.StartError, match="--convert-etcd-data"),
-            miniet.Cluster(1, tmp_path),
-        ):
-            pass
-    assert fingerprint(etcd.data_dir) == before
-    with miniet.Cluster(1, tmp_path, convert_etcd_data=True) as cluster:
-        assert cluster.dump() == {"k": "v"}
-    with miniet.Cluster(1, tmp_path) as cluster:
-        assert cluster.endpoints == endpoints
-
-
-def test_cluster_owns_the_data_that_replaces_deleted_data(etcd, tmp_path):
-    with miniet.Cluster(1, tmp_path, command=program("etcd", "3.6")):
+def assert_cluster_refused(directory, match, **options):
+    before = [fingerprint(each) for each in sorted(directory.glob("infra?"))]
+    with (
+        pytest.raises(miniet.StartError, match=match),
+        miniet.Cluster(2, directory, **options),
+    ):
         pass
-    shutil.rmtree(etcd.data_dir)
-    with miniet.Cluster(1, tmp_path, command=program("etcd", "3.6")) as cluster:
-        cluster.load({"new": "v"})
-    with miniet.Cluster(1, tmp_path) as cluster:
-        assert cluster.dump() == {"new": "v"}
+    assert [fingerprint(each) for each in sorted(directory.glob("infra?"))] == before
+
+
+def test_cluster_converts_etcd_data_only_on_request(stored):
+    assert_cluster_refused(stored, CLUSTER_WAYS_FORWARD)
+    assert_cluster_refused(stored, CLUSTER_WAYS_FORWARD, convert_etcd_data=False)
+    assert_cluster_refused(stored, "real etcd's data", command=[MINIET_SCRIPT, "serve"])
+    with two_members(stored, convert_etcd_data=True) as cluster:
+        assert cluster.dump() == {"k": "v"}
+
+
+def test_cluster_converts_no_member_unless_all_can_be_converted(stored):
+    shutil.rmtree(stored / "infra2/member/wal")
+    assert_cluster_refused(stored, "infra2/member/wal", convert_etcd_data=True)
+
+
+def test_member_restarted_with_miniet_needs_no_flag_but_its_peer_does(tmp_path):
+    link = tmp_path / "program"
+    link.symlink_to(program("etcd", "3.6"))
+    wrapper = tmp_path / "wrapper"
+    wrapper.write_text(f'#!/bin/sh\nexec {MINIET_SCRIPT} serve "$@"\n')
+    wrapper.chmod(0o700)
+    with two_members(tmp_path, command=link) as cluster:
+        cluster.load({"k": "v"})
+        link.unlink()
+        link.symlink_to(wrapper)
+        cluster.members[0].restart()
+        assert cluster.members[0].dump() == {"k": "v"}
+    # The refusal also leaves the converted member unchanged.
+    assert_cluster_refused(tmp_path, f"infra2: {CLUSTER_WAYS_FORWARD}")
+
+
+@pytest.mark.parametrize("options", [{}, {"command": [MINIET_SCRIPT, "serve"]}])
+def test_restart_with_the_same_program_does_not_convert(etcd, tmp_path, options):
+    cluster = miniet.Cluster(1, tmp_path / "cluster", **options)
+    with cluster:
+        [member] = cluster.members
+        member.stop()
+        shutil.rmtree(member.data_dir)
+        before = fingerprint(etcd.data_dir.rename(member.data_dir))
+        with pytest.raises(miniet.StartError, match="real etcd's data"):
+            member.start()
+    with pytest.raises(miniet.StartError, match="real etcd's data"), cluster:
+        pass
+    assert fingerprint(member.data_dir) == before
+
+
+def test_cluster_opens_a_restored_directory_without_a_flag(etcd, tmp_path):
+    restore = program("etcdutl", "3.6"), "snapshot", "restore", "--skip-hash-check"
+    run(*restore, etcd.data_dir / DB, f"--data-dir={tmp_path}/cluster/infra1")
+    with miniet.Cluster(1, tmp_path / "cluster") as cluster:
+        assert cluster.dump() == {"k": "v"}
+        endpoints = cluster.endpoints
+    with miniet.Cluster(1, tmp_path / "cluster") as cluster:
+        assert cluster.endpoints == endpoints

@@ -279,3 +279,15 @@ def test_leader_reports_inflight_bytes_for_a_paused_follower(
     paused.resume()
     paused.wait_serving()
     assert keys(paused) == [b"key"]
+
+
+@pytest.mark.extended
+def test_reopening_a_cluster_does_not_import_protobuf(tmp_path):
+    """Programs configure protobuf through variables that it reads on import."""
+    program = """
+import sys, miniet
+for options in {}, {}, {"command": [sys.executable, "-m", "miniet", "serve"]}:
+    with miniet.Cluster(1, sys.argv[1], has_gates=False, **options):
+        assert "google.protobuf" not in sys.modules
+"""
+    subprocess.run([sys.executable, "-c", program, tmp_path], check=True)
