@@ -10,6 +10,7 @@ from click.core import ParameterSource
 
 from miniet.cli.errors import give_up
 from miniet.cli.html_report import save_report
+from miniet.cli.outputs import HTML, PNG, Output
 from miniet.cli.progress import progress_line
 from miniet.cli.signals import exit_on_signals
 from miniet.cli.structure_names import with_synonyms
@@ -30,6 +31,8 @@ from miniet.tools.lab.run import FORMAT, Run
 from miniet.tools.lab.runner import Options, Scenario, check_run, run_scenario
 from miniet.tools.lab.scenarios import SCENARIOS
 from miniet.tools.lab.target import PREFIX, Embedded, target_of
+
+_RUN, _REPORT = "run.json", "report.html"
 
 
 @click.group()
@@ -148,6 +151,7 @@ def run_one(
     name = with_synonyms(SCENARIOS)[name]
     scenario = SCENARIOS[name]
     directory = out or Path(f"miniet-lab-{name}")
+    _check_outputs(directory)
     try:
         found = target_of(choose_endpoint(target, NO_CREDENTIALS), pid)
         if emulate and not isinstance(found, Embedded):
@@ -174,6 +178,14 @@ def run_one(
         give_up(error)
 
 
+def _check_outputs(directory: Path) -> None:
+    """Reject a directory in which the report would replace a file of another format."""
+    pictures = {f"{name}.png": PNG for name in plots.NAMES}
+    outputs = {_RUN: Output.of_json(FORMAT.name), _REPORT: HTML, **pictures}
+    for name, output in outputs.items():
+        output.convert(directory / name, None, None)
+
+
 @contextmanager
 def _directory(path: Path) -> Iterator[None]:
     """Create the report's directory; if it is new and the run fails, remove it."""
@@ -189,10 +201,10 @@ def _directory(path: Path) -> Iterator[None]:
 
 def _write_report(run: Run, directory: Path) -> None:
     """Write the files of the report, and print where they are."""
-    FORMAT.save(run, directory / "run.json")
+    FORMAT.save(run, directory / _RUN)
     with suppress(plot.PlotsMissingError):  # the HTML report has the same charts
         plots.save(run, split_capture, directory)
-    save_report(lab_page(run, split_capture), directory / "report.html")
+    save_report(lab_page(run, split_capture), directory / _REPORT)
 
 
 def _ask(scenario: Scenario, endpoint: str) -> None:

@@ -10,6 +10,7 @@ import click
 
 from miniet.cli.errors import give_up
 from miniet.cli.html_report import html_option, save_report
+from miniet.cli.outputs import TRACEMALLOC, Output
 from miniet.cli.pages.live import view
 from miniet.cli.pages.memory import capture_page, memory_page
 from miniet.cli.reading import Reader, read_files
@@ -27,7 +28,7 @@ from miniet.common.terminal import escape
 from miniet.common.units import parse_seconds
 from miniet.diagnosis.doctor.ledger import Ledger
 from miniet.errors import MinietError
-from miniet.memory.capture import Capture
+from miniet.memory.capture import FORMAT, Capture
 from miniet.memory.predict.prediction import Prediction
 from miniet.memory.records import to_json
 from miniet.probe.capture import read_snapshot, set_tracing
@@ -155,14 +156,14 @@ def show(
 @command.command("capture", short_help="Save a memory capture to a file.")
 @targets("target", from_environment=False)
 @wal_dir_option
-@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
+@click.argument("file", type=Output.of_json(FORMAT.name))
 @click.option(
     "--label", default="", metavar="TEXT", help="Label to store in the capture."
 )
 @click.option(
     "--tracemalloc",
     "snapshot_path",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=TRACEMALLOC,
     help=(
         "Also save a snapshot for tracemalloc.Snapshot.load. Needs a miniet server "
         "with tracing on."

@@ -58,14 +58,13 @@ def test_recording_with_a_truncated_last_line_can_be_read_and_appended_to(path, 
     assert "skipped damaged lines (1)" in collect(path).notes[0]
 
 
-def test_recorder_refuses_a_file_that_is_in_use_or_has_another_format(path):
+def test_recorder_refuses_a_file_that_is_in_use(path):
     with closing(RecordingFile(path)), pytest.raises(EvidenceError, match="another"):
         RecordingFile(path)
-    for text in ("notes\n", '{"format":"miniet recording","version":2}\n'):
-        path.write_text(text)
-        with pytest.raises(EvidenceError, match="choose another file"):
-            RecordingFile(path)
-        assert path.read_text() == text
+
+
+def test_recording_of_a_newer_format_is_refused(path):
+    path.write_text('{"format":"miniet recording","version":2}\n')
     with pytest.raises(EvidenceError, match="upgrade miniet"):
         collect(path)
 

@@ -32,7 +32,7 @@ from miniet.probe.metrics import MetricSample
 FORMAT = "miniet recording"
 VERSION = 1
 BYTES_MIN, BYTES_DEFAULT, BYTES_MAX = 256 << 10, 8 << 20, 32 << 20
-_HEADER = {"format": FORMAT, "version": VERSION}
+HEADER = f'{{"format":"{FORMAT}","version":{VERSION}}}'
 _LEAD_UP = 20
 """When a full recording drops old samples, it keeps this many before each restart of
 etcd, and before each `Detail` record (taken after a startup or a jump in RSS)."""
@@ -83,7 +83,7 @@ class RecordingFile:
     """Appends to a new or existing recording, and keeps it within `bytes_max`.
 
     Raises:
-        EvidenceError: the file is not a recording, or another recorder is using it.
+        EvidenceError: another recorder is using the file.
         OSError: the file cannot be written.
     """
 
@@ -93,18 +93,12 @@ class RecordingFile:
         self._path = path.resolve()
         self._bytes_max = bytes_max
         self._encoder = _Encoder()
-        is_new = not path.exists() or (path.is_file() and not path.stat().st_size)
-        if not is_new and not _starts_recording(path):
-            raise EvidenceError(
-                f"{path}: cannot append to this file because it is not a recording "
-                "in a supported format; choose another file"
-            )
         self._file = _open_locked(self._path)
         for record, _ in self._read():
             self.last = record if isinstance(record, MetricSample) else self.last
         # In an existing file, the newline ends a line that a killed recorder may have
         # left incomplete.
-        self._file.write(_line(_HEADER) if is_new else "\n")
+        self._file.write("\n" if self._file.tell() else f"{HEADER}\n")
 
     def append(self, record: Record) -> None:
         """Write and flush a record. Skip fsync, because etcd may use the same disk."""
@@ -134,7 +128,7 @@ class RecordingFile:
         copy = self._path.with_name(f".{self._path.name}.thinned")
         copy.unlink(missing_ok=True)
         with open_private(copy, "x") as file:
-            file.write(_line(_HEADER))
+            file.write(f"{HEADER}\n")
             for number, (record, _) in enumerate(self._read()):
                 if record is not None and number in kept:
                     file.write(encoder.encode(record))
@@ -236,16 +230,6 @@ def _decode(lines: Iterable[str]) -> Iterator[tuple[Record | None, int]]:
 
 def _line(document: Any) -> str:
     return json.dumps(document, separators=(",", ":")) + "\n"
-
-
-def _starts_recording(path: Path) -> bool:
-    if path.is_file():
-        with (
-            suppress(ValueError),
-            path.open(encoding="utf-8", errors="replace") as file,
-        ):
-            return is_recording(file.readline(1024))
-    return False
 
 
 def _open_locked(path: Path) -> IO[str]:

@@ -31,6 +31,13 @@ from miniet.tools.lab.run import Run, Variant
 if TYPE_CHECKING:
     from miniet.report.plot import Axes, Figure
 
+NAMES = _LESSON, _RESIDENT, _PREDICTION, _GROWTH = (
+    "lesson",
+    "resident",
+    "prediction",
+    "growth",
+)
+"""The plots' file names, without `.png`."""
 _BAND, _LIKELY, _MEASURED = "#56B4E9", "#0072B2", "#D55E00"
 _LESS = "#009E73"
 _SHARED_RATIO = 10
@@ -56,13 +63,13 @@ def drawings(run: Run, split: Split) -> Iterator[tuple[str, Figure]]:
     """Yield the name and the matplotlib figure of each plot that has data."""
     with style():
         if run.charts:
-            yield "lesson", draw_charts(run.charts)
+            yield _LESSON, draw_charts(run.charts)
         if tracks := tracks_of(run, split):
-            yield "resident", _resident(tracks)
+            yield _RESIDENT, _resident(tracks)
         if found := [v for v in run.variants if any(s.prediction for s in v.stages)]:
-            yield "prediction", _prediction(found)
+            yield _PREDICTION, _prediction(found)
         if found := [variant for variant in run.variants if component_growth(variant)]:
-            yield "growth", _growth(found)
+            yield _GROWTH, _growth(found)
 
 
 def _resident(tracks: Sequence[Track]) -> Figure:

@@ -66,14 +66,10 @@ def test_port_in_use_is_reported(server, source):
     assert "choose another --port" in result.stderr
 
 
-def test_html_option_overwrites_only_html_files(source):
+def test_html_report_in_a_missing_directory_is_an_error(source):
     def doctor(path):
         return CliRunner().invoke(main, ["doctor", str(source), "--html", str(path)])
 
-    before = source.read_bytes()
-    assert doctor(source).exit_code == 2
-    assert source.read_bytes() == before
-    assert [doctor(source.with_name("out")).exit_code for _ in range(2)] == [0, 0]
     missing = doctor(source.parent / "missing" / "report.html")
     assert missing.exit_code == 2
     assert "No such file or directory" in missing.stderr
