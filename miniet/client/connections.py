@@ -46,8 +46,7 @@ def connect(
 
 def http_opener(server: Endpoint, *handlers: BaseHandler) -> OpenerDirector:
     """Return a urllib opener for `server`, which uses no proxy if that is local."""
-    is_direct = server.is_local or server.host in ("0.0.0.0", "::")
-    return build_opener(ProxyHandler({} if is_direct else None), *handlers)
+    return build_opener(ProxyHandler({} if server.is_local else None), *handlers)
 
 
 def is_proxied_by_grpc(host: str) -> bool:

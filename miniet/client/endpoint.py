@@ -2,6 +2,7 @@
 
 import os
 import re
+import socket
 from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import Self
@@ -64,13 +65,19 @@ class Endpoint:
 
     @property
     def is_local(self) -> bool:
-        """Whether traffic to this endpoint cannot leave the machine."""
-        if self.path:
+        """Whether traffic to this endpoint cannot leave the machine.
+
+        The host is resolved, because `127.1` or a name can also mean loopback. A
+        connection to 0.0.0.0 goes to loopback too.
+        """
+        host = self.host.removesuffix(".")
+        if self.path or f".{host}".endswith(".localhost"):  # reserved for loopback
             return True
         try:
-            return ip_address(self.host).is_loopback
-        except ValueError:
-            return self.host == "localhost"
+            found = [ip_address(each[4][0]) for each in socket.getaddrinfo(host, None)]
+        except OSError, UnicodeError:
+            return False
+        return all(each.is_loopback or each.is_unspecified for each in found)
 
     @property
     def address(self) -> str:

@@ -1,6 +1,7 @@
 """Traffic to this machine never goes to the proxy that the environment names."""
 
 import os
+import socket
 import threading
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -12,6 +13,7 @@ import pytest
 import miniet
 from miniet.client import NO_CREDENTIALS, Credentials, EtcdClient
 from miniet.client.connections import is_proxied_by_grpc
+from miniet.client.endpoint import Endpoint
 from miniet.diagnosis.evidence.history.api import Api
 from miniet.probe.capture import read_capture
 
@@ -53,7 +55,13 @@ def proxy(recorder, monkeypatch):
     return recorder
 
 
-@pytest.mark.parametrize("host", ["127.0.0.1", "localhost", "LOCALHOST", "0.0.0.0"])
+@pytest.mark.parametrize(
+    "host",
+    [
+        *("127.0.0.1", "localhost", "LOCALHOST", "0.0.0.0", "0"),
+        *("127.1", "2130706433", "0x7f.1", "0177.0.0.1"),
+    ],
+)
 def test_password_of_a_local_prometheus_does_not_go_to_the_proxy(
     proxy, prometheus, host
 ):
@@ -61,6 +69,21 @@ def test_password_of_a_local_prometheus_does_not_go_to_the_proxy(
     Api(url, "", {}, NO_CREDENTIALS).get("series")
     assert prometheus.requests == [("/api/v1/series?", "Basic cmVhZGVyOnNlY3JldA==")]
     assert proxy.requests == []
+
+
+@pytest.mark.parametrize(
+    ("addresses", "is_direct"),
+    [
+        (["127.0.1.1", "::1"], True),
+        (["::ffff:127.0.0.1"], True),
+        (["192.0.2.1"], False),
+        (["127.0.0.1", "192.0.2.1"], False),
+    ],
+)
+def test_name_is_local_if_all_its_addresses_are(monkeypatch, addresses, is_direct):
+    found = [(0, 0, 0, "", (address, 0)) for address in addresses]
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *_: found)
+    assert Endpoint("prometheus", 9090).is_local == is_direct
 
 
 def test_remote_prometheus_is_reached_through_the_proxy(proxy):
