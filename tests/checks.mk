@@ -109,7 +109,7 @@ advice: $(INSTALLED)
 	@$(UNLESS_HELP) tests/conformance/api/install_etcd
 	@$(BIN)/python -m pytest -m 'slow or not slow' tests/integration/advice \
 		tests/conformance/commands/test_no_harm.py tests/conformance/client/test_reading_cost.py \
-		tests/integration/embedded/test_lab_command.py $(ARGS)
+		tests/conformance/commands/test_keys_download.py tests/integration/embedded/test_lab_command.py $(ARGS)
 
 incidents: $(INSTALLED)
 	@$(UNLESS_HELP) tests/conformance/api/install_etcd

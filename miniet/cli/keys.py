@@ -1,8 +1,8 @@
 """`miniet keys`: show which keys use an etcd's space and memory."""
 
 import json
-import os
 from collections.abc import Sequence
+from contextlib import closing
 from dataclasses import dataclass
 
 import click
@@ -11,7 +11,7 @@ from miniet.cli.errors import give_up
 from miniet.cli.pages.memory import file_notes
 from miniet.cli.progress import progress
 from miniet.cli.reading import read_files
-from miniet.cli.signals import exit_on_signals
+from miniet.cli.signals import exit_on_signals, recording_signals
 from miniet.cli.target import (
     choose_endpoint,
     credentials_options,
@@ -22,14 +22,14 @@ from miniet.cli.target import (
 from miniet.cli.types import hide_bounds
 from miniet.client import ClientError, Credentials, EtcdClient
 from miniet.client.endpoint import is_path
-from miniet.common.directories import TemporaryDirectory
-from miniet.common.private_files import open_private
 from miniet.common.units import size
+from miniet.diagnosis.evidence.endpoint.download import DownloadError, SnapshotCopy
 from miniet.diagnosis.evidence.endpoint.small_scan import scan_keys
 from miniet.diagnosis.evidence.key_sizes import KeyTally
 from miniet.diagnosis.evidence.model import KeyFacts
 from miniet.diagnosis.pages.prefixes import keys_page
 from miniet.errors import MinietError
+from miniet.memory import datadir
 from miniet.memory.capture import Capture, Source
 from miniet.memory.prefix_table import PrefixTable, table_of
 from miniet.memory.prefixes import DEPTH_MAX, PrefixTally
@@ -40,20 +40,26 @@ from miniet.probe.go_heap import read_heap
 from miniet.report import text
 
 _OF_LOG = ("log_entry_count", "log_bytes")
-_LARGE_FILES = "/var/tmp"
 _FOR_THE_LOG = "For the raft log, run this command on the server's data directory."
+_ONLY_LIVE = (
+    "Only the live keys were read, because the server refused a snapshot. Nothing was "
+    "changed. For all keys, log in as a user with the root role, or pass the data "
+    "directory."
+)
 
 
 @dataclass(slots=True)
 class _Answer:
     """The result of reading a target: its capture, and notes for the user.
 
-    `unseen` names the values that were unavailable.
+    `unseen` names the values that were unavailable. `unattributed_bytes` is None unless
+    only the live keys were read.
     """
 
     capture: Capture
     unseen: Sequence[str] = ()
     notes: Sequence[str] = ()
+    unattributed_bytes: int | None = None
 
 
 @click.command("keys")
@@ -93,8 +99,9 @@ def command(
     miniet keys /var/lib/etcd      a data directory, even while it is in use
     miniet keys backup.db          a file written by etcdctl snapshot save
 
-    From a running server, this downloads a snapshot to a private temporary file.
-    Raft log usage is available only from a data directory.
+    From a running server, this downloads a snapshot to a temporary file. It cancels
+    before the member runs out of quota or disk space. Raft log usage is available only
+    from a data directory.
 
     Exit status: 0 on success, 2 on error.
     """
@@ -118,7 +125,14 @@ def command(
 
 def _text(target: str, answer: _Answer, table: PrefixTable, keys: KeyFacts) -> str:
     title = f"Keys of {answer.capture.product}: {target}"
-    page = keys_page(table, answer.capture, title, notes=answer.notes, keys=keys)
+    page = keys_page(
+        table,
+        answer.capture,
+        title,
+        notes=answer.notes,
+        keys=keys,
+        unattributed_bytes=answer.unattributed_bytes,
+    )
     return text.write(page)
 
 
@@ -130,6 +144,7 @@ def _json(target: str, answer: _Answer, table: PrefixTable, keys: KeyFacts) -> s
         "source": capture.source,
         "time_s": capture.time_s,
         **to_json(table),
+        "unattributed_bytes": answer.unattributed_bytes,
         "largest_keys": to_json(keys.largest),
         "hottest_keys": to_json(keys.hottest),
         "notes": list(answer.notes),
@@ -137,9 +152,12 @@ def _json(target: str, answer: _Answer, table: PrefixTable, keys: KeyFacts) -> s
     return json.dumps(document, indent=1) + "\n"
 
 
-def _read_files(path: str, tally: PrefixTally, wal_dir: str | None = None) -> _Answer:
+def _read_files(path: str, tally: PrefixTally, wal_dir: str | None) -> _Answer:
     """Count the keys in a data directory or a snapshot file."""
-    capture = read_files(path, tally=tally, wal_dir=wal_dir)
+    return _of_files(read_files(path, tally=tally, wal_dir=wal_dir))
+
+
+def _of_files(capture: Capture) -> _Answer:
     notes = list(file_notes(capture))
     if basis := capture.estimated.get("key_count"):
         notes.append(f"Keys are counted from {basis}.")
@@ -157,7 +175,9 @@ def _read_server(
             server, read_heap(server), samples=False, is_bounded=True
         )
         try:
-            answer = _fetch(client, tally)
+            with closing(SnapshotCopy(client, capture, server.process)) as copy:
+                _download(copy)
+                answer = _read_copy(copy, tally)
             return _Answer(capture, answer.unseen, [*answer.notes, _FOR_THE_LOG])
         except ClientError as error:
             # Check the text: before 3.6, this error has the gRPC status UNKNOWN.
@@ -167,30 +187,48 @@ def _read_server(
             keys = scan_keys(server, capture, tally, has_history=False)
             if keys is None or not keys.is_complete:
                 raise ClientError(
-                    f"{error}; a store of this size is counted from a snapshot, so log "
-                    "in as a user with the root role, or pass the data directory",
+                    f"{error}; reading its keys without a snapshot could overload the "
+                    "member, so log in as a user with the root role, or pass the data "
+                    "directory; nothing was changed",
                     error.code,
                 ) from error
-    note = "Only the live keys were read, because the server refused a snapshot."
-    return _Answer(capture, unseen=keys.prefixes.unseen, notes=[note])
+    return _Answer(
+        capture,
+        unseen=keys.prefixes.unseen,
+        notes=[_ONLY_LIVE],
+        unattributed_bytes=keys.unattributed_bytes(capture.counts.backend_size_bytes),
+    )
 
 
-def _fetch(client: EtcdClient, tally: PrefixTally) -> _Answer:
-    """Download a server's whole backend and count its keys."""
-    # /tmp is often in memory, which the member on this host may need.
-    is_on_disk = "TMPDIR" not in os.environ and os.access(_LARGE_FILES, os.W_OK)
+def _download(copy: SnapshotCopy) -> None:
+    is_announced = False
+
+    def on_progress(done: int, total: int) -> None:
+        nonlocal is_announced
+        if suspensions:
+            raise DownloadError(
+                "cancelled the download at Ctrl-Z, because a suspended download "
+                "cannot watch the member",
+                "run the command again",
+            )
+        if not is_announced:  # only now has the server accepted the request
+            note = f"Downloading a snapshot of {size(total)} to {copy.directory}."
+            print_notes([f"{note} Set TMPDIR to use another disk."])
+            is_announced = True
+        advance(done, total)
+
     with (
         exit_on_signals(),
-        TemporaryDirectory(parent=_LARGE_FILES if is_on_disk else None) as directory,
-        open_private(f"{directory}/snapshot.db", "wb") as file,
+        recording_signals(["SIGTSTP"]) as suspensions,
+        progress("Downloading") as advance,
     ):
-        total, parts = client.status().dbSize, client.snapshot()
-        file.write(next(parts).blob)  # fails if the server refuses
-        note = f"Downloading a snapshot of {size(total)} to {file.name}."
-        print_notes([f"{note} Set TMPDIR to use another disk."])
-        with progress("Downloading") as advance:
-            for part in parts:
-                file.write(part.blob)
-                advance(total - part.remaining_bytes, total)
-        file.flush()
-        return _read_files(file.name, tally)
+        copy.download(on_progress)
+
+
+def _read_copy(copy: SnapshotCopy, tally: PrefixTally) -> _Answer:
+    def on_progress(done: int, total: int) -> None:
+        copy.check_disk("deleted the snapshot before all keys were counted")
+        advance(done, total)
+
+    with exit_on_signals(), progress("Reading") as advance:
+        return _of_files(datadir.read(copy.path, tally=tally, on_progress=on_progress))

@@ -63,10 +63,12 @@ def exit_on_signals() -> Iterator[None]:
 
 
 @contextmanager
-def recording_signals() -> Iterator[list[int]]:
-    """Record Ctrl-C, SIGTERM and similar signals in a list, and keep running."""
+def recording_signals(
+    names: Iterable[str] = ("SIGINT", *_FATAL),
+) -> Iterator[list[int]]:
+    """Record signals in a list, and keep running; by default those that end Python."""
     received: list[int] = []
-    before = _set_handler(("SIGINT", *_FATAL), lambda n, _: received.append(n))
+    before = _set_handler(names, lambda n, _: received.append(n))
     try:
         yield received
     finally:

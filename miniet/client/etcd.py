@@ -4,7 +4,8 @@ import json
 import re
 import threading
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from contextlib import closing
 from itertools import chain, islice
 from operator import methodcaller
 from types import TracebackType
@@ -19,6 +20,7 @@ from miniet.client.credentials import NO_CREDENTIALS, Credentials
 from miniet.client.errors import ClientError, error_of
 from miniet.client.patched import check_threads, grpc_timeout
 from miniet.client.watch import WatchStream, watcher_of
+from miniet.client.watchdog import Watchdog
 from miniet.common.callbacks import check_function, check_result
 from miniet.common.keys import to_bytes
 from miniet.pb import memory_pb2, rpc_pb2
@@ -361,33 +363,57 @@ class EtcdClient(Calls):
         self._log_in()  # the server rejected the request without running it
         return attempt()
 
-    def snapshot(self) -> Iterator[rpc_pb2.SnapshotResponse]:
+    def snapshot(
+        self, *, timeout_s: float | None = None
+    ) -> Generator[rpc_pb2.SnapshotResponse]:
         """Stream a snapshot of the database as SnapshotResponses.
 
         Each response also reports how many bytes are left. Joined, the blobs form the
-        file that `etcdctl snapshot save` writes.
+        file that `etcdctl snapshot save` writes. The client's timeout applies to each
+        response.
+
+        Args:
+            timeout_s: a deadline for the whole stream, which the server enforces too.
         """
 
-        def begin() -> Iterator[rpc_pb2.SnapshotResponse]:
-            responses = self._snapshot()
-            return chain([*islice(responses, 1)], responses)
+        def begin() -> tuple[list[Any], Generator[Any]]:
+            responses = self._snapshot(timeout_s)
+            return [*islice(responses, 1)], responses
 
-        yield from self._with_any_tls(begin)
+        first, others = self._with_any_tls(begin)
+        with closing(others):
+            yield from chain(first, others)
 
-    def _snapshot(self) -> Iterator[rpc_pb2.SnapshotResponse]:
+    def _snapshot(self, timeout_s: float | None) -> Generator[rpc_pb2.SnapshotResponse]:
         if self.credentials.user and not self._metadata:
             self._log_in()
         check_threads("snapshots")
-        call = self._channel.unary_stream(
+        method = self._channel.unary_stream(
             "/etcdserverpb.Maintenance/Snapshot",
             request_serializer=methodcaller("SerializeToString"),
             response_deserializer=rpc_pb2.SnapshotResponse.FromString,
         )
+        timeout = None if timeout_s is None else grpc_timeout(timeout_s)
+        with self._closer:
+            call: Any = method(rpc_pb2.SnapshotRequest(), timeout, self._metadata)
+            watchdog = Watchdog(call, self._timeout_s)
         try:
             with self._closer:
-                yield from call(rpc_pb2.SnapshotRequest(), metadata=self._metadata)
+                watchdog.begin_wait(call)
+                for response in call:
+                    watchdog.end_wait()
+                    yield response
+                    watchdog.begin_wait(call)
         except grpc.RpcError as error:
+            if watchdog.has_fired:
+                raise ClientError(
+                    f"{self.endpoint.address} sent no part of the snapshot for "
+                    f"{self._timeout_s:g} s",
+                    "DEADLINE_EXCEEDED",
+                ) from None
             raise self._error("Maintenance/Snapshot", error) from error
+        finally:
+            call.cancel()  # the server keeps a read transaction open until then
 
     def _pipeline[Response: Message](
         self,

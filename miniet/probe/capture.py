@@ -66,6 +66,7 @@ def own_capture(
     label: str = "",
     new_peak: bool = False,
     with_snapshot: bool = False,
+    hashes: bool = False,
 ) -> Capture | None:
     """Fetch the capture that miniet makes of itself; None for a real etcd."""
     request = memory_pb2.CaptureRequest(
@@ -85,7 +86,7 @@ def own_capture(
         raise ClientError(
             f"{client.endpoint.address} runs an incompatible miniet version: {error}"
         ) from error
-    return replace(capture, health=read_health(client, client.status()))
+    return replace(capture, health=read_health(client, client.status(), hashes=hashes))
 
 
 def read_snapshot(
@@ -150,6 +151,7 @@ def capture_etcd(
     label: str = "",
     samples: bool = True,
     is_bounded: bool = False,
+    hashes: bool = False,
 ) -> Capture:
     """Capture a server, given its heap statistics `go`.
 
@@ -157,7 +159,7 @@ def capture_etcd(
     and so changes the RSS that is measured here.
     """
     memory = _memory(server)
-    health = read_health(server.client, server.status, server.metrics)
+    health = read_health(server.client, server.status, server.metrics, hashes=hashes)
     peer_count = max(len(health.members) - 1, 0)
     seen = count(
         server, go, peer_count=peer_count, samples=samples, is_bounded=is_bounded

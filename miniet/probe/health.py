@@ -36,18 +36,23 @@ _ALARM = re.compile(r"(?:memberID:(\d+)\s+)?alarm:(\w+)")
 
 
 def read_health(
-    client: EtcdClient, status: Any, metrics: MetricSample | None = None
+    client: EtcdClient,
+    status: Any,
+    metrics: MetricSample | None = None,
+    *,
+    hashes: bool = False,
 ) -> Health:
-    """Read alarms and members. Under a CORRUPT alarm, also read each member's hash.
+    """Read alarms and members.
 
     Args:
         status: the server's own StatusResponse.
         metrics: the server's metrics; by default they are fetched when needed.
+        hashes: under a CORRUPT alarm, make each member hash its whole backend.
     Raises:
         ClientError: the server is a proxy, whose responses mix several processes.
     """
     alarms = tuple(_alarms(client, status))
-    members = _members(client, status)
+    members = _members(client, status, hashes)
     if any(member.applied_index is None for member in members):
         active = _active_peers(metrics or _fetch_metrics(client), status)
         if active is not None:
@@ -90,7 +95,7 @@ def _alarms(client: EtcdClient, status: Any) -> Iterator[Alarm]:
             yield Alarm(kind=kind, member_id=alarm.memberID)
 
 
-def _members(client: EtcdClient, status: Any) -> Sequence[Member]:
+def _members(client: EtcdClient, status: Any, hashes: bool) -> Sequence[Member]:
     """List the members and query each; empty if the server rejects the request."""
     try:
         listed = client.members()
@@ -114,26 +119,26 @@ def _members(client: EtcdClient, status: Any) -> Sequence[Member]:
         # Try the examined member's own URLs too, because the URL that the user passed
         # may be a load balancer.
         for url in entry.clientURLs if len(listed) > 1 else ():
-            if found := _query(client, url, member, status.header.cluster_id):
+            if found := _query(client, url, member, status.header.cluster_id, hashes):
                 return found
         if status.header.member_id != entry.ID:
             return member
         if len(listed) > 1:
             member = _with_revisions(member, client, status)
-        return _with_state(member, client, status)
+        return _with_state(member, client, status, hashes)
 
     with ThreadPoolExecutor(_MEMBERS_ASKED_MAX) as threads:
         return tuple(threads.map(examine, listed))
 
 
 def _query(
-    client: EtcdClient, url: str, member: Member, cluster_id: int
+    client: EtcdClient, url: str, member: Member, cluster_id: int, hashes: bool
 ) -> Member | None:
     """Return `member` with its state; None if it does not respond at `url`."""
     timeout_s = _LOGIN_TIMEOUT_S if client.credentials.user else MEMBER_TIMEOUT_S
     try:
         with client.sibling(url, timeout_s=timeout_s) as other:
-            found = _identified(other, member, cluster_id)
+            found = _identified(other, member, cluster_id, hashes)
     except ClientError:
         return None
     if found is None:
@@ -147,7 +152,9 @@ def _query(
     return found if is_weaker else replace(found, verified_endpoint=url)
 
 
-def _identified(client: EtcdClient, member: Member, cluster_id: int) -> Member | None:
+def _identified(
+    client: EtcdClient, member: Member, cluster_id: int, hashes: bool
+) -> Member | None:
     """Return `member` with its state; None if `client` reaches another server.
 
     That can happen if the member advertises a URL such as http://localhost:2379.
@@ -165,7 +172,7 @@ def _identified(client: EtcdClient, member: Member, cluster_id: int) -> Member |
     header = status.header
     if (header.cluster_id, header.member_id) != (cluster_id, member.member_id):
         return None
-    return _with_state(_with_revisions(member, client, status), client, status)
+    return _with_state(_with_revisions(member, client, status), client, status, hashes)
 
 
 def _with_revisions(member: Member, client: EtcdClient, status: Any) -> Member:
@@ -192,10 +199,13 @@ def _with_revisions(member: Member, client: EtcdClient, status: Any) -> Member:
     return replace(member, revisions=tuple(dict.fromkeys(samples)))
 
 
-def _with_state(member: Member, client: EtcdClient, status: Any) -> Member:
+def _with_state(
+    member: Member, client: EtcdClient, status: Any, hashes: bool
+) -> Member:
     # 3.3 has no raftAppliedIndex.
     applied = int(status.raftAppliedIndex or status.raftIndex)
-    member = replace(member, applied_index=applied, data_hash=_hash(client, status))
+    data_hash = _hash(client, status) if hashes else None
+    member = replace(member, applied_index=applied, data_hash=data_hash)
     return replace(member, backend=_backend(client, status))
 
 

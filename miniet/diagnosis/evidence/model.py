@@ -8,6 +8,7 @@ import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from math import sumprod
 from typing import Any, Self
 
 from miniet.memory.capture import Capture
@@ -386,6 +387,12 @@ class KeyFacts:
         """
         live = self.live_records
         return self.is_complete and live is not None and live.batch_bytes is not None
+
+    def unattributed_bytes(self, backend_bytes: int) -> int:
+        """Estimate how much of a backend is not the pages of the counted revisions."""
+        counted = filter(None, (self.live_records, self.old_records))
+        pages = sum(sumprod(each.sizes, each.counts) for each in counted)
+        return max(backend_bytes - round(pages), 0)
 
     @property
     def ranked_prefixes(self) -> tuple[PrefixRow, ...]:

@@ -26,7 +26,8 @@ class Options:
     pprof: bool = True
     """Fetch a heap profile if the server has `--enable-pprof`."""
     keys: bool = True
-    """Find the largest and hottest keys in the backend and the WAL."""
+    """Find the largest and hottest keys in the backend and the WAL. Under a CORRUPT
+    alarm, also compare the members' hashes of their keys."""
     tally: PrefixTally | None = None
     """A `PrefixTally` to fill with the keys of a data directory or snapshot. It is
     ignored unless `keys` is False, because `keys=True` uses a tally of its own."""

@@ -34,6 +34,7 @@ Smaller prefixes are summed in one row, because reducing them would not help.
 """
 _LARGE_SHARE = 0.25
 """The share of all bytes at which the page reports a prefix as dominant."""
+_MOST_SHARE = 0.5
 
 _RESOURCES = {
     "events": (
@@ -80,6 +81,7 @@ def keys_page(
     *,
     notes: Sequence[str] = (),
     keys: KeyFacts | None = None,
+    unattributed_bytes: int | None = None,
 ) -> Document:
     """Return a page that names the largest prefixes: in words, then as a table.
 
@@ -87,9 +89,14 @@ def keys_page(
         capture: of the server or the files that have these keys.
         notes: sentences on how the table was read.
         keys: the largest and the most rewritten keys, to list below the table.
+        unattributed_bytes: if the table has only live keys, the rest of the backend.
     """
     blocks: list[Block] = []
-    if not table.rows:
+    if unattributed_bytes is not None:
+        sentences = _live_verdict(table, capture.counts, unattributed_bytes)
+        blocks.append(Paragraph(" ".join(filter(None, sentences))))
+        blocks += [_sheet(table, capture)] if table.rows else []
+    elif not table.rows:
         blocks.append(Paragraph("There are no keys."))
     elif keys is None or keys.ranked_prefixes:
         verdict = Paragraph(" ".join(filter(None, _verdict(table))))
@@ -128,12 +135,31 @@ def _key_sheet(title: str, keys: Sequence[KeySize], value: str) -> Sheet:
     )
 
 
-def _verdict(table: PrefixTable) -> Iterator[str]:
+def _live_verdict(
+    table: PrefixTable, counts: Counts, unattributed_bytes: int
+) -> Iterator[str]:
+    """Report what live keys leave unexplained; name a prefix only if that is little."""
+    whole = counts.backend_size_bytes
+    share = unattributed_bytes / max(1, whole)
+    yield (
+        f"About {100 * share:.0f} % of the backend's {size(whole)} could not be "
+        "attributed to a prefix: live keys do not show history, deleted keys or free "
+        "pages."
+    )
+    if not table.rows:
+        yield "There are no live keys."
+    elif share < _MOST_SHARE:
+        yield from _verdict(table, "live keys and values")
+    else:
+        yield "So the table does not show what fills the backend."
+
+
+def _verdict(table: PrefixTable, counted_as: str = "keys and values") -> Iterator[str]:
     """Name the largest prefix, break down its bytes, and advise how to reduce them."""
     total = table.total.payload_bytes
     first = table.rows[0]
     share = first.counts.payload_bytes / max(1, total)
-    held = f"{share:.0%} of {size(total)} of keys and values".replace("%", " %")
+    held = f"{share:.0%} of {size(total)} of {counted_as}".replace("%", " %")
     if first.prefix == "*":
         yield f"Keys that share no prefix hold {held}: {_kinds(first.counts)}."
     elif share >= _LARGE_SHARE:

@@ -31,6 +31,7 @@ def verify_checksum(path: Path, on_read: Callable[[int], None]) -> list[Damage]:
     if has_checksum(file_bytes):
         digest = hashlib.sha256()
         with path.open("rb") as file:
+            file.seek(0)  # on macOS, a /dev/fd path shares its descriptor's position
             while chunk := file.read(min(_CHUNK_BYTES, end - file.tell())):
                 digest.update(chunk)
                 on_read(len(chunk))

@@ -2,6 +2,7 @@
 
 import json
 import random
+import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -174,13 +175,16 @@ def test_prefix_whose_large_values_are_deleted_but_not_compacted_is_found() -> N
 
 @contextmanager
 def _reader_login(
-    key_count: int, value_bytes: int, kind: str = "miniet"
+    key_count: int, value_bytes: int, kind: str = "miniet", deleted_bytes: int = 0
 ) -> Iterator[list[str]]:
     """Run a server with auth; yield the arguments of a user who may read all keys."""
     with Server() if kind == "miniet" else Cluster(1, command=etcd_binary()) as running:
         server = running if kind == "miniet" else running.leader
         client = server.client()
         client.put_all((b"/a/%d" % n, bytes(value_bytes)) for n in range(key_count))
+        for number in range(deleted_bytes // 100_000):
+            client.put(f"/jobs/{number}", bytes(100_000))
+            client.delete(f"/jobs/{number}")
         everything = {"permType": "READ", "key": b"\0", "range_end": b"\0"}
         for method, fields in (
             ("UserAdd", {"name": "root", "password": "secret"}),
@@ -205,6 +209,34 @@ def test_user_without_the_root_role_gets_the_live_keys_of_a_small_store(kind):
     assert answer["total"]["value_bytes"] == 3000
     assert "old_revision_bytes" in answer["unseen"]
     assert (exact.exit_code, "permission denied" in exact.stderr) == (2, True)
+
+
+def _headline(*words):
+    page = CliRunner().invoke(main, ["keys", *words]).stdout
+    return " ".join(page.split("\n\n")[1].split())
+
+
+@pytest.mark.parametrize("kind", _KINDS)
+@pytest.mark.parametrize("key_count", [0, 20])
+def test_live_keys_name_no_cause_if_deleted_keys_fill_the_backend(kind, key_count):
+    with _reader_login(key_count, 10_000, kind, deleted_bytes=10_000_000) as login:
+        headline, answer = _headline(*login), _keys(*login)
+    assert re.match(
+        r"About (9\d|100) % of the backend's .* could not be attr", headline
+    )
+    assert "/a/" not in headline
+    assert 10_000_000 < answer["unattributed_bytes"] < 13_000_000
+
+
+@pytest.mark.parametrize("kind", _KINDS)
+@pytest.mark.parametrize(("key_count", "value_bytes"), [(200, 20_000), (5000, 100)])
+def test_live_keys_name_the_cause_if_they_fill_the_backend(
+    kind, key_count, value_bytes
+):
+    with _reader_login(key_count, value_bytes, kind) as login:
+        headline = _headline(*login)
+    assert re.match(r"About [0-4]?\d % of the backend's", headline)
+    assert re.search("/a/ holds 100 % of .* of live keys and values", headline)
 
 
 def test_user_without_the_root_role_is_told_what_a_large_store_needs() -> None:

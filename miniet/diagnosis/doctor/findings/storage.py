@@ -28,6 +28,7 @@ from miniet.diagnosis.doctor.remedies import (
 )
 from miniet.diagnosis.doctor.space import Filler, Space
 from miniet.diagnosis.doctor.thresholds import (
+    FLOOR_BYTES,
     NAMES_SHOWN,
     QUOTA_SHARE,
     WASTE_BYTES_MIN,
@@ -431,6 +432,11 @@ def largest_prefix(case: Case) -> str:
     """Return a sentence on the prefix with the most data; empty if unknown."""
     keys = case.evidence.keys
     if keys is None or not keys.ranked_prefixes:
+        return ""
+    # A scan through the API misses deleted keys, whose prefix could be the largest.
+    in_use = case.facts.counts.backend_in_use_bytes
+    missed = 0 if keys.is_exact else keys.unattributed_bytes(in_use)
+    if missed > max(in_use / 2, FLOOR_BYTES):
         return ""
     row = keys.ranked_prefixes[0]
     # The raft log also holds requests that stored nothing.

@@ -16,7 +16,7 @@ from miniet.client import ClientError, EtcdClient
 from miniet.client.endpoint import Endpoint
 from miniet.common.commands import command
 from miniet.diagnosis.evidence.configuration import configuration_of
-from miniet.diagnosis.evidence.endpoint.small_scan import COST_BYTES, scan_keys
+from miniet.diagnosis.evidence.endpoint.small_scan import scan_keys
 from miniet.diagnosis.evidence.errors import ForeignError
 from miniet.diagnosis.evidence.formats.scrapes import parse_scrapes
 from miniet.diagnosis.evidence.formats.status import status_of
@@ -86,7 +86,7 @@ def read_endpoint(target: str, options: Options) -> Evidence:
 def _read_member(client: EtcdClient, options: Options) -> Evidence:
     url = client.endpoint.url
     origins = [Origin(Kind.ENDPOINT, url, time.time())]
-    capture = own_capture(client)
+    capture = own_capture(client, hashes=options.keys)
     if capture and not options.keys and not options.interval_s:
         identity = Identity.of(capture)
         return Evidence(
@@ -101,7 +101,8 @@ def _read_member(client: EtcdClient, options: Options) -> Evidence:
         if len(samples) > 1:  # read the status again, to match the later scrape
             server = replace(server, status=client.status(), metrics=samples[1])
         heap = read_profile(server.pages) if options.pprof else None
-        capture = capture_etcd(server, go_memory(server.metrics, heap), is_bounded=True)
+        go = go_memory(server.metrics, heap)
+        capture = capture_etcd(server, go, is_bounded=True, hashes=options.keys)
     status = status_of(
         url, MessageToDict(server.status, preserving_proto_field_name=True)
     )
@@ -218,9 +219,7 @@ def _with_files(evidence: Evidence, server: EtcdServer, options: Options) -> Evi
 def _with_key_scan(evidence: Evidence, server: EtcdServer) -> Evidence:
     """Add key sizes from the API, unless the scan could overload the server."""
     try:
-        keys = None
-        if _has_room(evidence):
-            keys = scan_keys(server, evidence.capture, KeyTally())
+        keys = scan_keys(server, evidence.capture, KeyTally())
     except ClientError as error:
         return evidence.with_notes(f"{NOT_SCANNED}: {error}.")
     if keys is None or not keys.is_complete:
@@ -230,11 +229,3 @@ def _with_key_scan(evidence: Evidence, server: EtcdServer) -> Evidence:
             "or on the endpoint."
         )
     return evidence.with_keys(keys)
-
-
-def _has_room(evidence: Evidence) -> bool:
-    """Return False if a scan could take the member to its memory limit."""
-    cgroup = evidence.process.cgroup if evidence.process else None
-    if cgroup is None or cgroup.limit_bytes is None:
-        return True
-    return (cgroup.anonymous_bytes or 0) + COST_BYTES <= cgroup.limit_bytes

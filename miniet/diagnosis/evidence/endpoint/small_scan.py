@@ -9,6 +9,7 @@ remaining byte budget.
 from miniet.common.units import MIB
 from miniet.diagnosis.evidence.key_sizes import KeyTally
 from miniet.diagnosis.evidence.model import KeyFacts
+from miniet.diagnosis.evidence.node.host import has_room
 from miniet.memory.capture import Capture
 from miniet.memory.go_numbers import go_integer
 from miniet.pb import kv_pb2
@@ -16,9 +17,9 @@ from miniet.probe.etcd_server import EtcdServer
 from miniet.probe.traffic import heap_items_max
 from miniet.releases import MAX_REQUEST_BYTES
 
-COST_BYTES = 32 * MIB
+_COST_BYTES = 32 * MIB
 """Upper bound on the bytes that a scan adds to etcd's RSS."""
-_READ_BYTES = COST_BYTES // 4
+_READ_BYTES = _COST_BYTES // 4
 """Budget for the bytes that a scan reads. It is a quarter of the RSS cost, because etcd
 maps, decodes and encodes each value, and loads one more value than it returns."""
 _KEYS_MAX = 10_000
@@ -37,7 +38,8 @@ def scan_keys(
 ) -> KeyFacts | None:
     """Read keys with their values, until all are read or the budget is spent.
 
-    Return None without reading if the budget clearly cannot cover all keys.
+    Return None without reading if the budget clearly cannot cover all keys, or if the
+    member is close to its memory limit.
 
     Args:
         has_history: also estimate the old revisions, from the keys' versions.
@@ -45,7 +47,7 @@ def scan_keys(
         ClientError: the server rejects a request, or does not respond.
     """
     counts = capture.counts
-    if "key_count" in capture.unseen:
+    if "key_count" in capture.unseen or not has_room(server.process, _COST_BYTES):
         return None
     is_small = 0 < counts.backend_in_use_bytes <= _READ_BYTES
     # The data may predate a lowered --max-request-bytes, so allow at least the default.

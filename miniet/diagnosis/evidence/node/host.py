@@ -37,6 +37,14 @@ def read_facts(
     )
 
 
+def has_room(process: EtcdProcess | None, added_bytes: int) -> bool:
+    """Return False if more memory would take a local process to its memory limit."""
+    cgroup = read_cgroup(process.pid) if process else None
+    if cgroup is None or cgroup.limit_bytes is None:
+        return True
+    return (cgroup.anonymous_bytes or 0) + added_bytes <= cgroup.limit_bytes
+
+
 def read_cgroup(
     pid: int, proc: PurePath = PROC, *, node: HostFiles = LOCAL
 ) -> Cgroup | None:
