@@ -80,7 +80,8 @@ class Member:
     """Whether the examined member has a peer connection to this member; None if not
     checked."""
     data_hash: DataHash | None = None
-    """The member's HashKV result. It is read only while a CORRUPT alarm is active."""
+    """The member's HashKV result. Only a diagnosis reads it, and only while a CORRUPT
+    alarm is active."""
     backend: Backend | None = None
     """The member's backend size and quota. They are read only if a NOSPACE alarm may be
     active."""

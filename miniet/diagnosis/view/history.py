@@ -8,6 +8,7 @@ from miniet.diagnosis.doctor.facts import Facts
 from miniet.diagnosis.evidence import Evidence, series
 from miniet.diagnosis.evidence.model import History
 from miniet.diagnosis.pages.cluster_page import MemberReport
+from miniet.memory.health import Alarm, Health
 from miniet.probe.metrics import MetricSample, series_name, split_series
 
 POINTS_MAX = 360
@@ -51,6 +52,7 @@ class MemberHistory:
         if now.current_revision < then.current_revision:
             self._scan = None
             return evidence
+        evidence = self._with_hashes(evidence, scan.capture.health)
         if scan.wal:
             # Reuse the WAL statistics of the last scan. They only split the raft log's
             # size by key and by entry age; the size itself comes from the current
@@ -63,6 +65,19 @@ class MemberHistory:
             return evidence.with_keys(scan.keys)
         self._has_drifted = True
         return evidence.with_notes(_OUTDATED_SCAN) if scan.keys else evidence
+
+    def _with_hashes(self, evidence: Evidence, scanned: Health | None) -> Evidence:
+        """Under a CORRUPT alarm, add the last scan's hashes if they still hold."""
+        health = evidence.capture.health
+        if not health or all(alarm.kind != "CORRUPT" for alarm in health.alarms):
+            return evidence
+        if not scanned or _hashed_state(scanned) != _hashed_state(health):
+            self._has_drifted = True
+            return evidence
+        hashes = {each.member_id: each.data_hash for each in scanned.members}
+        members = (replace(m, data_hash=hashes[m.member_id]) for m in health.members)
+        health = replace(health, members=tuple(members))
+        return replace(evidence, capture=replace(evidence.capture, health=health))
 
     def _continued(self, evidence: Evidence) -> MemberReport:
         """Diagnose new evidence together with the member's history."""
@@ -83,6 +98,14 @@ class MemberHistory:
         points = [*before.diagnosis.timeline.points, diagnosis.timeline.points[-1]]
         timeline = replace(diagnosis.timeline, points=points[-POINTS_MAX:])
         return MemberReport(evidence, replace(diagnosis, timeline=timeline))
+
+
+def _hashed_state(health: Health) -> tuple[set[Alarm], dict[int, set[int]]]:
+    """Return the alarms, and the revisions that each member has reported."""
+    return set(health.alarms), {
+        member.member_id: {sample.revision for sample in member.revisions}
+        for member in health.members
+    }
 
 
 def _with_state(evidence: Evidence) -> MetricSample:

@@ -8,7 +8,7 @@ from miniet.diagnosis.doctor.timeline import EventKind
 from miniet.diagnosis.doctor.what_if import present_scenario
 from miniet.diagnosis.evidence.model import WalFacts
 from miniet.diagnosis.view import history
-from miniet.memory.health import Alarm, Health
+from miniet.memory.health import Alarm, DataHash, Health, Member, RevisionSample
 from tests.unit.diagnosis.doctor.members import on_host, scraped, with_default_flags
 from tests.unit.diagnosis.view.watched import KEYS, Watched
 
@@ -54,6 +54,28 @@ def test_persistent_alarm_is_recorded_as_one_event():
     for _ in range(3):
         events = watched.read(a=full).members[0].diagnosis.timeline.events
     assert [(e.kind, e.time_s) for e in events] == [(EventKind.ALARM, 1010)]
+
+
+def test_hashes_of_a_key_scan_are_kept_until_a_members_revision_changes():
+    def corrupt(revision, data_hash=None):
+        sample = RevisionSample(
+            member="a", revision=revision, first_index=9, last_index=9
+        )
+        own = Member(member_id=1, name="a", revisions=(sample,), data_hash=data_hash)
+        alarms = (Alarm(kind="CORRUPT", member_id=1),)
+        health = Health(member_id=1, has_leader=True, alarms=alarms, members=(own,))
+        return replace(scraped(), capture=replace(scraped().capture, health=health))
+
+    def shown(reading):
+        return reading.members[0].evidence.capture.health.members[0].data_hash
+
+    hashed = DataHash(value=7, revision=5)
+    watched = Watched(60, a=corrupt(5, hashed))
+    assert [shown(watched.read(60, a=corrupt(5))) for _ in range(3)] == [hashed] * 3
+    assert watched.scans == [1000]
+    assert shown(watched.read(a=corrupt(6))) is None
+    watched.read(a=corrupt(6))
+    assert len(watched.scans) == 2
 
 
 def test_key_scans_are_throttled_and_outdated_scans_are_dropped():
