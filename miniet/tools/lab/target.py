@@ -17,6 +17,7 @@ from miniet.common.units import counted, size
 from miniet.embedded.cluster.cluster import Cluster
 from miniet.embedded.cluster.member import Member
 from miniet.embedded.cluster.real_etcd import release_of_binary
+from miniet.probe.etcd_server import EtcdServer
 from miniet.probe.health import read_backend
 from miniet.releases import Release
 from miniet.server.errors import StartError
@@ -38,6 +39,8 @@ _OPTIONAL_FLAGS = (
     "--logger=zap",
     "--log-level=error",
 )
+_KEYS_TOTAL = "etcd_debugging_mvcc_keys_total"
+_COUNTED_KEYS_MAX = 10_000
 _CRASH_S_MAX = 1.0
 """Seconds to wait for a member to exit after a request has failed."""
 
@@ -175,7 +178,7 @@ class Running:
             ClientError: the server stops responding.
         """
         with EtcdClient(self._server.endpoint) as client:
-            _check_keys(client)
+            _check_keys(client, self._server.pid)
             examined = client.status().header.member_id
             for member in client.members():
                 is_remote = examined != member.ID and member.clientURLs
@@ -216,11 +219,18 @@ Server = Member | RunningServer
 Servers = Cluster | RunningServer
 
 
-def _check_keys(client: EtcdClient) -> None:
+def _check_keys(client: EtcdClient, pid: int | None) -> None:
     first, end = prefix_range(PREFIX.encode())
     others = ((b"\0", first), (end, b"\0"))
     try:
-        count = sum(client.range(*each, count_only=True).count for each in others)
+        # To count a range, etcd visits each of its keys. So a large store is
+        # recognized by its metric.
+        total = EtcdServer.open(client, pid).metrics.integer(_KEYS_TOTAL)
+        if total is None:
+            raise ClientError("its /metrics cannot be read")
+        count = total - client.range(first, end, count_only=True).count
+        if count <= _COUNTED_KEYS_MAX:
+            count = sum(client.range(*each, count_only=True).count for each in others)
     except ClientError as error:
         raise LabError(
             f"cannot check that {client.endpoint} holds no keys: {error}; {_INSTEAD}"

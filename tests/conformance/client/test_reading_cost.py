@@ -13,7 +13,9 @@ from click.testing import CliRunner
 from miniet.cli.group import main
 from miniet.client import EtcdClient
 from miniet.common.units import MIB
+from miniet.diagnosis.doctor.diagnosis import diagnose
 from miniet.diagnosis.evidence import collect
+from miniet.pb import rpc_pb2
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 
@@ -101,6 +103,45 @@ def test_hot_key_is_reported_despite_a_large_history(tmp_path):
         keys = collect(etcd.client_url, remote=True, interval_s=0).keys
     assert keys.is_complete
     assert (keys.hottest[0].key, keys.hottest[0].old_revision_count) == ("/a/hot", 19)
+
+
+def test_doctor_names_no_largest_prefix_if_deleted_keys_may_be_larger(tmp_path):
+    with filled(tmp_path, "3.6", "few") as etcd, EtcdClient(etcd.client_url) as client:
+
+        def largest():
+            client.defragment()
+            evidence = collect(etcd.client_url, remote=True, interval_s=0)
+            return diagnose(evidence).largest_prefix
+
+        assert "/app/" in largest()
+        client.put_all((b"/jobs/%d" % n, bytes(MIB)) for n in range(10))
+        client.delete("/jobs/", prefix=True)
+        assert largest() == ""
+
+
+def handled(etcd, method):
+    """Return how many requests of a gRPC method etcd has received."""
+    return metric(etcd, f'grpc_server_started_total{{grpc_method="{method}".*}}')
+
+
+def test_only_the_doctor_makes_a_corrupt_member_hash_its_backend(tmp_path):
+    with filled(tmp_path, "3.6", "few") as etcd, EtcdClient(etcd.client_url) as client:
+        alarm = rpc_pb2.AlarmRequest(action="ACTIVATE", alarm="CORRUPT", memberID=1)
+        client.call("Maintenance/Alarm", alarm, rpc_pb2.AlarmResponse)
+        for words in ["keys"], ["memory"], ["predict", "--server"]:
+            assert CliRunner().invoke(main, [*words, etcd.client_url]).exit_code == 0
+        assert handled(etcd, "HashKV") == 0
+        CliRunner().invoke(main, ["doctor", etcd.client_url])
+        assert handled(etcd, "HashKV") == 1
+
+
+def test_lab_refuses_a_large_store_without_counting_its_keys(tmp_path):
+    with filled(tmp_path, "3.4", "many") as etcd:
+        words = ["lab", "run", "backend", f"--target={etcd.client_url}", "--yes"]
+        before = handled(etcd, "Range")
+        result = CliRunner().invoke(main, [*words, f"--out={tmp_path}/lab"])
+        assert handled(etcd, "Range") - before == 1  # for the lab's own prefix
+    assert "holds 100,000 keys outside miniet-lab/" in result.stderr
 
 
 @pytest.mark.parametrize("release", ["3.4", "3.6"])

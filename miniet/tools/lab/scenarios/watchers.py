@@ -146,7 +146,7 @@ def _read_all(subject: Subject, streams: Sequence[WatchStream], count: int) -> N
     left = dict.fromkeys(streams, count)
     for _ in subject.each(range(count), "catching up"):
         for stream in [stream for stream in left if left[stream] > 0]:
-            left[stream] -= len(stream.receive().events)
+            left[stream] -= len(stream.receive_in_time().events)
         if max(left.values()) <= 0:
             break
 
