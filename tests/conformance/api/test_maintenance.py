@@ -110,9 +110,10 @@ def test_alarms_are_activated_listed_and_cleared_by_member_and_type(
 
 def test_status_lists_active_alarms_as_errors(durable_server: Target) -> None:
     durable_server.call("Alarm", action="ACTIVATE", memberID=42, alarm="NOSPACE")
-    errors = durable_server.call("Status").errors
+    # Go's protobuf library, which 3.7 uses, doubles the spaces in some builds.
+    errors = [text.replace("  ", " ") for text in durable_server.call("Status").errors]
     end = " " if durable_server.release.alarm_texts_end_in_blank else ""
-    assert list(errors) == [f"memberID:42 alarm:NOSPACE{end}"]
+    assert errors == [f"memberID:42 alarm:NOSPACE{end}"]
 
 
 # Hashes
