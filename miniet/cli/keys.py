@@ -20,7 +20,7 @@ from miniet.cli.target import (
     wal_dir_option,
 )
 from miniet.cli.types import hide_bounds
-from miniet.client import ClientError, Credentials, EtcdClient
+from miniet.client import ClientError, Credentials
 from miniet.client.endpoint import is_path
 from miniet.common.units import size
 from miniet.diagnosis.evidence.endpoint.download import DownloadError, SnapshotCopy
@@ -37,6 +37,7 @@ from miniet.memory.records import to_json
 from miniet.probe.capture import capture_etcd, own_capture
 from miniet.probe.etcd_server import EtcdServer
 from miniet.probe.go_heap import read_heap
+from miniet.probe.patience import ProbeClient
 from miniet.report import text
 
 _OF_LOG = ("log_entry_count", "log_bytes")
@@ -169,7 +170,7 @@ def _read_server(
     endpoint: str, credentials: Credentials, tally: KeyTally, is_exact: bool
 ) -> _Answer:
     """Count the keys in a server's snapshot, or else the live keys of a small store."""
-    with EtcdClient(endpoint, credentials=credentials) as client:
+    with ProbeClient(endpoint, credentials=credentials) as client:
         server = EtcdServer.open(client, None)
         capture = own_capture(client) or capture_etcd(
             server, read_heap(server), samples=False, is_bounded=True

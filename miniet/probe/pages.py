@@ -11,6 +11,7 @@ from miniet.client.credentials import Credentials
 from miniet.client.endpoint import Endpoint
 from miniet.client.errors import ClientError
 from miniet.probe.metrics import MetricSample
+from miniet.probe.patience import AFTER_SILENCE_S
 
 PAGE_TIMEOUT_S = 30.0
 """Long, because a heap profile that first forces a GC of several GB takes seconds."""
@@ -28,6 +29,7 @@ class Pages:
     def __init__(self, endpoint: Endpoint, credentials: Credentials) -> None:
         self._endpoints = [endpoint]
         self._credentials = credentials
+        self._silent: set[Endpoint] = set()
 
     def look_also_at(self, urls: Iterable[str]) -> None:
         """Add URLs to try after the client URL, in this order."""
@@ -46,16 +48,24 @@ class Pages:
             ClientError: a certificate file cannot be read.
         """
         for endpoint in self._endpoints:
-            context = self._credentials.tls() if endpoint.is_tls else None
-            with (
-                suppress(OSError, HTTPException),
-                closing(HTTPConnection(endpoint.host, endpoint.port)) as connection,
-            ):
-                connection.sock = connect(endpoint, context, timeout_s)
-                connection.request("GET", path)
-                with connection.getresponse() as response:
-                    body = response.read(PAGE_BYTES_MAX)
-                is_whole = len(body) < PAGE_BYTES_MAX and not response.length
-                if response.status == HTTPStatus.OK and is_whole:
-                    return body.decode(errors="replace")
+            wait_s = AFTER_SILENCE_S if endpoint in self._silent else timeout_s
+            self._silent.discard(endpoint)
+            try:
+                if (text := self._get(endpoint, path, wait_s)) is not None:
+                    return text
+            except TimeoutError:
+                self._silent.add(endpoint)
+            except OSError, HTTPException:
+                pass
         return None
+
+    def _get(self, endpoint: Endpoint, path: str, timeout_s: float) -> str | None:
+        context = self._credentials.tls() if endpoint.is_tls else None
+        with closing(HTTPConnection(endpoint.host, endpoint.port)) as connection:
+            connection.sock = connect(endpoint, context, timeout_s)
+            connection.request("GET", path)
+            with connection.getresponse() as response:
+                body = response.read(PAGE_BYTES_MAX)
+        is_whole = len(body) < PAGE_BYTES_MAX and not response.length
+        is_valid = response.status == HTTPStatus.OK and is_whole
+        return body.decode(errors="replace") if is_valid else None

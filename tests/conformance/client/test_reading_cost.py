@@ -2,6 +2,7 @@
 
 import random
 import re
+import signal
 from contextlib import contextmanager
 from itertools import product
 from pathlib import Path
@@ -11,11 +12,13 @@ import pytest
 from click.testing import CliRunner
 
 from miniet.cli.group import main
-from miniet.client import EtcdClient
+from miniet.client import ClientError, EtcdClient
 from miniet.common.units import MIB
 from miniet.diagnosis.doctor.diagnosis import diagnose
 from miniet.diagnosis.evidence import collect
 from miniet.pb import rpc_pb2
+from miniet.probe.pages import Pages
+from miniet.probe.patience import ProbeClient
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 
@@ -133,6 +136,27 @@ def test_only_the_doctor_makes_a_corrupt_member_hash_its_backend(tmp_path):
         assert handled(etcd, "HashKV") == 0
         CliRunner().invoke(main, ["doctor", etcd.client_url])
         assert handled(etcd, "HashKV") == 1
+
+
+def test_requests_after_a_timeout_wait_only_briefly(tmp_path, monkeypatch):
+    for module in "pages", "patience":
+        monkeypatch.setattr(f"miniet.probe.{module}.AFTER_SILENCE_S", 0.5)
+    forever = 1e6  # the test's own timeout comes first
+    with (
+        filled(tmp_path, "3.6", "few") as etcd,
+        ProbeClient(etcd.client_url, timeout_s=forever) as client,
+    ):
+        pages = Pages(client.endpoint, client.credentials)
+        status = "Maintenance/Status", rpc_pb2.StatusRequest(), rpc_pb2.StatusResponse
+        etcd.signal(signal.SIGSTOP)
+        for timeout_s in 0.1, forever:
+            assert pages.read("/version", timeout_s) is None
+            with pytest.raises(ClientError, match="did not respond"):
+                client.call(*status, timeout_s=timeout_s)
+        monkeypatch.undo()
+        etcd.signal(signal.SIGCONT)
+        assert pages.read("/version")
+        assert client.status().version
 
 
 def test_lab_refuses_a_large_store_without_counting_its_keys(tmp_path):

@@ -324,7 +324,7 @@ def stall(notes):
     input()
 
 download.DEADLINE_S, download.DEADLINE_S_PER_MIB = float(sys.argv.pop()), 0
-keys.EtcdClient, keys.print_notes = SlowClient, stall
+keys.ProbeClient, keys.print_notes = SlowClient, stall
 run()
 """
 

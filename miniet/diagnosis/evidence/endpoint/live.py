@@ -38,6 +38,7 @@ from miniet.probe.go_heap import go_memory, read_profile
 from miniet.probe.health import is_refused_by_learner
 from miniet.probe.metrics import MetricSample
 from miniet.probe.pages import Pages
+from miniet.probe.patience import ProbeClient
 
 FILE_SCAN_BYTES_MAX = 2 << 30
 FILE_SCAN_REVISIONS_MAX = 1_000_000
@@ -67,7 +68,7 @@ def read_endpoint(target: str, options: Options) -> Evidence:
             or `options.pid` is another process.
     """
     target = target.rstrip("/").removesuffix("/metrics")
-    with EtcdClient(target, credentials=options.credentials) as client:
+    with ProbeClient(target, credentials=options.credentials) as client:
         try:
             evidence = _read_member(client, options)
         except ClientError as error:
