@@ -204,6 +204,8 @@ class Side:
         status.raftTerm -= self._first.raftTerm
         if self.target.kind == MINIET:
             status.errors.remove(MEMORY_ONLY)
+        # Go's protobuf library, which 3.7 uses, doubles the spaces in some builds.
+        status.errors[:] = [text.replace("  ", " ") for text in status.errors]
         for field in ("version", "dbSize", "dbSizeInUse"):
             assert getattr(status, field)
             status.ClearField(field)

@@ -16,7 +16,9 @@ _REPLACEMENTS = [
             r"attempt \1: \2",
         ),
         (r'"ts":("[^"]*"|[\d.]+)', '"ts":TIME'),
-        (r"\b(3\.[4-7])\.\d+", r"\1.x"),  # which patch release it is
+        (r"\b((?:v3@v)?3\.[4-7])\.\d+", r"\1.x"),  # which patch release it is
+        # Older patch releases of etcdctl print the term twice.
+        (r'^("RaftIndex" : \d+\n)"RaftTerm" : \d+\n', r"\1"),
         # The version of the storage: etcd writes it up to 5 s after its first start.
         (r"(\b3\.[67]\.x(?:,| [|│])) +3\.\d\.x\b", r"\1 STORAGE"),
         (r'("(?:storageV|etcd-v)ersion":|"StorageVersion" : )"[^"]*"', r"\1STORAGE"),
