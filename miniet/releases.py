@@ -362,17 +362,7 @@ class Release:
     authorizes_txn_put_options: bool = False
     """Applying a txn checks the permissions for `prev_kv` and `lease` of its puts."""
     authorizes_during_alarms: bool = False
-    """Applying an entry checks its permissions even after an alarm was raised.
-
-    Earlier releases check none until the member restarts or installs a snapshot, or
-    until the last NOSPACE or the last CORRUPT alarm is disarmed.
-    """
-    combines_alarms: bool = False
-    """NOSPACE and CORRUPT each reject entries for as long as they are active.
-
-    Earlier releases enforce only the one that was raised last, and neither once one of
-    them is disarmed. After a restart or a snapshot, they enforce both.
-    """
+    """Applying an entry checks its permissions even while an alarm is active."""
     status_caller: Caller = "anyone"
     list_caller: Caller = "anyone"
     """The privilege required to list the members and the alarms."""
@@ -577,7 +567,6 @@ class Release:
             self.authorizes_nested_txns,
             self.authorizes_txn_put_options,
             self.authorizes_during_alarms,
-            self.combines_alarms,
             self.counts_nested_puts,
             self.logs_plaintext_passwords,
         )
@@ -740,7 +729,6 @@ _CHANGES = (
             "remembers_file_length": True,
             "shares_history": True,
             "checks_txn_in_order": True,
-            "combines_alarms": True,
             "writes_v2_facts": False,
             "counts_wal_bytes_twice": False,
             "lowers_cluster_version": False,

@@ -15,13 +15,6 @@ _ENFORCED: Final = frozenset((int(AlarmType.NOSPACE), int(AlarmType.CORRUPT)))
 class Alarms:
     """The set of active alarms; only applied requests change it.
 
-    kinds: the types of the active alarms. Cached, since each write checks them.
-    latest_kinds: the types that a release without `combines_alarms` enforces.
-    is_newly_raised: whether the last change since `restore` raised an alarm; see
-        `Release.authorizes_during_alarms`.
-
-    etcd keeps the last two only in memory, so they are not stored here either.
-
     Memory: a pair of ints per alarm; there are only a few alarms.
     """
 
@@ -29,13 +22,12 @@ class Alarms:
         self._backend = backend
         # Invariant: has the keys of the alarm bucket, in the order of activation.
         self._active: dict[tuple[int, int], None] = {}
-        self.kinds: frozenset[int] = frozenset()
-        self.latest_kinds: frozenset[int] = frozenset()
-        self.is_newly_raised = False
+        # Invariant: the alarm types in `_active`. Cached, since each write checks them.
+        self._kinds: frozenset[int] = frozenset()
         self.nospace_total = 0  # NOSPACE alarms raised since startup
 
     def restore(self) -> None:
-        """Load the alarms from the backend, at startup or after a leader's snapshot.
+        """Load the alarms from the backend at startup.
 
         Raises:
             DataError: a key in the bucket is not an alarm.
@@ -47,8 +39,7 @@ class Alarms:
             }
         except ValueError as error:
             raise DataError(f"cannot read the stored alarms: {error}") from error
-        self.kinds = self.latest_kinds = frozenset(kind for _, kind in self._active)
-        self.is_newly_raised = False
+        self._kinds = frozenset(kind for _, kind in self._active)
 
     def apply(self, request: AlarmRequest) -> list[tuple[int, int]]:
         """Apply an alarm request; return the alarms that it asked for or changed.
@@ -61,10 +52,7 @@ class Alarms:
         if request.alarm == AlarmType.NONE:
             return []
         changed = self._change(request, (request.member_id, request.alarm))
-        before, self.kinds = self.kinds, frozenset(kind for _, kind in self._active)
-        if self.kinds != before and request.alarm in _ENFORCED:
-            self.latest_kinds = self.kinds - before
-            self.is_newly_raised = bool(self.latest_kinds)
+        self._kinds = frozenset(kind for _, kind in self._active)
         return changed
 
     def _change(
@@ -87,9 +75,14 @@ class Alarms:
         """Return the active alarms of this kind, or all active alarms for NONE."""
         return [alarm for alarm in self._active if kind in (AlarmType.NONE, alarm[1])]
 
+    @property
+    def is_any_up(self) -> bool:
+        """Whether a NOSPACE or CORRUPT alarm is active."""
+        return not self._kinds.isdisjoint(_ENFORCED)
+
     def is_up(self, kind: AlarmType) -> bool:
         """Return whether any member has an active alarm of this kind."""
-        return kind in self.kinds
+        return kind in self._kinds
 
 
 def alarm_name(kind: int) -> str:

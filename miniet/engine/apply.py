@@ -3,10 +3,13 @@
 Source: etcd v3.4.9 etcdserver/apply.go. `Applier` does its checks in the order of
 etcd's chain of appliers (corrupt, no space, auth, quota, backend).
 
-Up to 3.5, an alarm replaces that chain, which drops some of the checks. Under the rules
-of such a release they are skipped here too, because a committed entry must have the
-same outcome on all members. The server runs `check_fully` before it proposes a request,
-so miniet's own clients cannot exploit that.
+Up to 3.5.35, an alarm replaces that chain with one that checks no permission. Under the
+rules of such a release, that check is skipped here too, because a committed entry must
+have the same outcome on all members. The server runs `check_fully` before it proposes a
+request, so miniet's own clients cannot exploit that.
+
+etcd checks again after a restart, and so disagrees with its own peers. Here the outcome
+depends only on the replicated state, so miniet's members always agree with each other.
 """
 
 from collections.abc import Callable
@@ -161,16 +164,22 @@ class Applier:
 
     def _check(self, request: Request, identity: Identity | None) -> bool:
         """Reject a request that must not run; return whether it fits the quota."""
-        alarms, release = self.alarms, self.release
-        cost_bytes = _cost_bytes(request, release.counts_nested_puts)
-        if alarms.kinds:
-            kinds = alarms.kinds if release.combines_alarms else alarms.latest_kinds
-            _check_alarms(kinds, request, cost_bytes)
+        release = self.release
+        cost_bytes = self._check_alarms(request)
         if self.auth.is_enabled and (
-            release.authorizes_during_alarms or not alarms.is_newly_raised
+            release.authorizes_during_alarms or not self.alarms.is_any_up
         ):
             self.authorization.check(identity, request, release)
         return not cost_bytes or self.quota.allows(self.backend.size_bytes, cost_bytes)
+
+    def _check_alarms(self, request: Request) -> int:
+        """Reject a request that an alarm forbids; return the bytes that it may add."""
+        if self.alarms.is_up(_CORRUPT) and isinstance(request, _REFUSED_WHEN_CORRUPT):
+            raise CorruptError
+        cost_bytes = _cost_bytes(request, self.release.counts_nested_puts)
+        if cost_bytes and self.alarms.is_up(_NOSPACE):
+            raise NoSpaceError
+        return cost_bytes
 
     def check_fully(self, request: Request, identity: Identity | None) -> None:
         """Check every active alarm and every permission, whatever the release.
@@ -179,18 +188,13 @@ class Applier:
             CorruptError, NoSpaceError: an alarm rejects the request.
             RequestError: the user lacks a permission.
         """
-        cost_bytes = _cost_bytes(request, self.release.counts_nested_puts)
-        _check_alarms(self.alarms.kinds, request, cost_bytes)
+        self._check_alarms(request)
         if self.auth.is_enabled:
             self.authorization.check(identity, request)
 
     def may_skip_checks(self, request: Request) -> bool:
-        """Return whether a request that fails `check_fully` might still be applied."""
+        """Return whether a request without permission might still be applied."""
         release = self.release
-        if self.alarms.kinds and not release.combines_alarms:
-            return True
-        if not self.auth.is_enabled:
-            return False
         if isinstance(request, TxnRequest) and not release.authorizes_txn_put_options:
             return True
         # An alarm may be raised before the request is applied. Either alarm rejects a
@@ -293,13 +297,6 @@ def depends_on_release(request: Request, identity: Identity | None) -> bool:
         permission = request.arguments[1]
         return permission is not None and not permission.is_valid
     return request.kind in PASSWORD_KINDS and request.arguments[1] == ""
-
-
-def _check_alarms(kinds: frozenset[int], request: Request, cost_bytes: int) -> None:
-    if _CORRUPT in kinds and isinstance(request, _REFUSED_WHEN_CORRUPT):
-        raise CorruptError
-    if cost_bytes and _NOSPACE in kinds:
-        raise NoSpaceError
 
 
 def _cost_bytes(request: Request, counts_nested: bool) -> int:

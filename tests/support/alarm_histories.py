@@ -14,22 +14,16 @@ _CHECKED = (DENIED, DENIED, DENIED)
 _FULL, _FULL_UNCHECKED = (NO_SPACE, DENIED, DENIED), (NO_SPACE, APPLIED, APPLIED)
 _BROKEN, _BROKEN_UNCHECKED = (CORRUPT, CORRUPT, DENIED), (CORRUPT, CORRUPT, APPLIED)
 
-# History -> outcomes up to 3.5.35, in later 3.5 releases, and from 3.6 on.
-# `+` raises an alarm and `-` disarms it; the digit is the ID of its member.
+# History -> outcomes up to 3.5.35, and in later releases. `+` raises an alarm and `-`
+# disarms it; the digit is the ID of its member. `restart` restarts only miniet.
 _OUTCOMES = {
-    "+NOSPACE1": (_FULL_UNCHECKED, _FULL, _FULL),
-    "+CORRUPT1": (_BROKEN_UNCHECKED, _BROKEN, _BROKEN),
-    "+NOSPACE1 -NOSPACE1": (_CHECKED, _CHECKED, _CHECKED),
-    "+NOSPACE1 +NOSPACE2 -NOSPACE1": (_FULL_UNCHECKED, _FULL, _FULL),
-    "+NOSPACE1 -CORRUPT1": (_FULL_UNCHECKED, _FULL, _FULL),
-    "+NOSPACE1 +CORRUPT1": (_BROKEN_UNCHECKED, _BROKEN, _BROKEN),
-    "+CORRUPT1 +NOSPACE1": (_FULL_UNCHECKED, _FULL, _BROKEN),
-    "+CORRUPT1 +NOSPACE1 -NOSPACE1": (_CHECKED, _CHECKED, _BROKEN),
-    "+NOSPACE1 +CORRUPT1 -CORRUPT1": (_CHECKED, _CHECKED, _FULL),
-    "+NOSPACE1 restart": (_FULL, _FULL, _FULL),
-    "+NOSPACE1 restart +NOSPACE2": (_FULL, _FULL, _FULL),
-    "+NOSPACE1 restart +CORRUPT1": (_BROKEN_UNCHECKED, _BROKEN, _BROKEN),
-    "+CORRUPT1 +NOSPACE1 restart": (_BROKEN, _BROKEN, _BROKEN),
+    "+NOSPACE1": (_FULL_UNCHECKED, _FULL),
+    "+CORRUPT1": (_BROKEN_UNCHECKED, _BROKEN),
+    "+NOSPACE1 -NOSPACE1": (_CHECKED, _CHECKED),
+    "+NOSPACE1 +NOSPACE2 -NOSPACE1": (_FULL_UNCHECKED, _FULL),
+    "+NOSPACE1 -CORRUPT1": (_FULL_UNCHECKED, _FULL),
+    "+NOSPACE1 +CORRUPT1": (_BROKEN_UNCHECKED, _BROKEN),
+    "+NOSPACE1 restart": (_FULL_UNCHECKED, _FULL),
 }
 HISTORIES = tuple(_OUTCOMES)
 
@@ -37,7 +31,7 @@ HISTORIES = tuple(_OUTCOMES)
 def outcomes_after(history, version):
     """Return the outcomes of the put, the delete and the new role on `3.5.33`."""
     number = tuple(map(int, version.split(".")))
-    return _OUTCOMES[history][(number >= (3, 5, 36)) + (number >= (3, 6, 0))]
+    return _OUTCOMES[history][number >= (3, 5, 36)]
 
 
 def alarm_fields(step):

@@ -99,7 +99,6 @@ def test_memory_model_fields_change_at_the_expected_patch_release(
     [
         ("authorizes_nested_txns", "3.4.41 3.5.27 3.6.8", "3.4.42 3.5.28 3.6.9"),
         ("authorizes_during_alarms", "3.4.45 3.5.35", "3.5.36 3.6.0 3.7.0"),
-        ("combines_alarms", "3.4.45 3.5.37", "3.6.0 3.7.0"),
         ("progress_needs_watcher", "3.4.24 3.5.7", "3.4.25 3.5.8 3.6.0"),
         ("drops_early_progress_requests", "3.4.30 3.5.12", "3.4.31 3.5.13 3.6.0"),
         ("progress_waits_for_start", "3.4.37 3.5.21 3.6.1", "3.4.38 3.5.22 3.6.2"),

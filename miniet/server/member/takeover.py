@@ -26,7 +26,14 @@ from miniet.common.terminal import get_logger
 from miniet.engine.apply import depends_on_release
 from miniet.engine.auth_calls import AuthRequest
 from miniet.engine.request_codec import decode
-from miniet.engine.requests import AlarmAction, AlarmRequest
+from miniet.engine.requests import (
+    AlarmAction,
+    AlarmRequest,
+    DeleteRangeRequest,
+    LeaseRevokeRequest,
+    Request,
+    TxnRequest,
+)
 from miniet.engine.v2_tree import member_in_snapshot
 from miniet.engine.versions import check_cluster_version
 from miniet.errors import DataError
@@ -37,6 +44,7 @@ from miniet.raft import (
     MemoryStorage,
     decode_conf_change,
 )
+from miniet.releases import BASE_RELEASE, can_emulate, release_of
 from miniet.server.member.lost_updates import with_lost_updates
 from miniet.server.member.received import received_path
 from miniet.server.settings.config import Config
@@ -182,27 +190,41 @@ def _check_version(config: Config, database: Path, version: str) -> None:
         raise
 
 
+def _may_be_unchecked(version: str, request: Request) -> bool:
+    """Return whether a cluster of this version may apply `request` without permission.
+
+    That can happen only during an alarm, which itself rejects puts.
+    """
+    oldest = release_of(version) if can_emulate(version) else BASE_RELEASE
+    is_checked = DeleteRangeRequest | TxnRequest | LeaseRevokeRequest | AuthRequest
+    return not oldest.authorizes_during_alarms and isinstance(request, is_checked)
+
+
 def _check_replay(database: Path, wal: Path, log: MemoryStorage) -> None:
     """Refuse to replay an entry whose outcome depends on etcd's patch release.
 
     The directory does not record that release, and the peers may be down.
     """
     version, _, applied_index = _read_cluster(database)
-    # Releases disagree only about authentication, and about what NOSPACE rejects.
+    # Releases disagree only about authentication, and about what alarms reject.
     with closing(open_tree_file(database)) as file:
         has_auth = dict(file.pairs(AUTH_BUCKET)).get(AUTH_ENABLED_KEY) == b"\x01"
-        may_reject = has_auth or any(file.pairs(ALARM_BUCKET))
+        has_alarm = any(file.pairs(ALARM_BUCKET))
     first, end = max(applied_index + 1, log.first_index()), log.last_index() + 1
     for entry in log.entries(first, end, NO_LIMIT) if first < end else ():
         if entry.type != EntryType.NORMAL or not entry.data:
             continue
         with suppress(ValueError):  # the replay reports an unreadable entry
             _, request, identity = decode(entry.data)
-            may_reject |= isinstance(request, AuthRequest) or (
+            has_auth |= isinstance(request, AuthRequest)
+            has_alarm |= (
                 isinstance(request, AlarmRequest)
                 and request.action == AlarmAction.ACTIVATE
             )
-            if may_reject and depends_on_release(request, identity):
+            if (has_auth or has_alarm) and (
+                depends_on_release(request, identity)
+                or (has_auth and has_alarm and _may_be_unchecked(version, request))
+            ):
                 raise DataError(
                     f"the outcome of entry {entry.index} depends on etcd's release",
                     path=os.fspath(wal),

@@ -23,7 +23,7 @@ from miniet.auth import Identity
 from miniet.common.protowire import varint
 from miniet.common.steps import Steps, drain, sort_steps
 from miniet.engine.quota import LEASE_GRANT_COST_BYTES
-from miniet.engine.requests import LeaseGrantRequest, LeaseRevokeRequest, RequestKind
+from miniet.engine.requests import LeaseRevokeRequest, RequestKind
 from miniet.pb import rpc_pb2
 from miniet.server.member.driver import Driver
 from miniet.server.member.leader_calls import LeaderCalls
@@ -86,10 +86,9 @@ class LeaseService(Service):
         if request.ID == 0:
             engine = self._engine
             request.ID = engine.request_ids.next_lease_id(engine.lessor.lookup)
-        body = request.SerializeToString()
-        record = LeaseGrantRequest(request.ID, request.TTL)
-        await self._check_write(call, RequestKind.LEASE_GRANT, body, record)
-        result = await self._driver.propose(RequestKind.LEASE_GRANT, body)
+        result = await self._driver.propose(
+            RequestKind.LEASE_GRANT, request.SerializeToString()
+        )
         self._durations.lease_ttl_s.observe(result.ttl_s)
         return rpc_pb2.LeaseGrantResponse(
             header=self._header(result.revision), ID=result.lease_id, TTL=result.ttl_s

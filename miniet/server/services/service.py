@@ -67,7 +67,7 @@ class Service:
     async def _check_write(
         self, call: Call, kind: AnyKind, body: bytes, request: Request
     ) -> None:
-        """Check alarms and permissions before proposing, so members cannot disagree.
+        """Check permissions before proposing, so that members cannot disagree.
 
         Otherwise, some members could reject the request while others apply it. Older
         releases skip some checks when they apply an entry; see `engine.apply` and
@@ -77,7 +77,7 @@ class Service:
         Do not await between this check and the proposal.
         """
         engine = self._engine
-        if not self._auth.is_enabled and not engine.alarms.kinds:
+        if not self._auth.is_enabled:
             return
         if not engine.may_skip_checks(request):
             if not engine.has_peers:

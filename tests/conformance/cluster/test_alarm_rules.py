@@ -1,12 +1,14 @@
 """During an alarm, miniet applies entries as etcd does, and checks its own clients."""
 
+from contextlib import suppress
+
 import pytest
 
-from miniet.releases import CURRENT
 from tests.conformance.cluster.cluster import Cluster
 from tests.conformance.cluster.node import ETCD, MINIET, Kind
 from tests.conformance.cluster.test_followed_release import client_of, restart
 from tests.support.alarm_histories import (
+    DENIED,
     HISTORIES,
     add_targets,
     add_users,
@@ -14,7 +16,9 @@ from tests.support.alarm_histories import (
     outcomes_after,
     try_requests,
 )
-from tests.support.api_client import ApiClient
+from tests.support.api_client import ApiClient, CallRefused
+from tests.support.real_etcd import RealEtcd
+from tests.support.served import wait_until
 
 pytestmark = pytest.mark.etcd
 
@@ -33,9 +37,8 @@ def play(nodes, history):
     for step in history.split():
         if step == "restart":
             # A graceful stop commits the backend, so that no alarm is replayed.
-            for node in nodes:
-                node.server.stop()
-            restart(*nodes)
+            nodes[1].server.stop()
+            restart(nodes[1])
         else:
             with client_of(nodes[0].endpoint, "root") as client:
                 client.call("Alarm", **alarm_fields(step))
@@ -44,20 +47,14 @@ def play(nodes, history):
 
 
 @pytest.mark.parametrize(
-    ("release", "restarts"),
-    [
-        ("3.4", False),
-        ("3.5", False),
-        *(pytest.param(each, False, marks=pytest.mark.slow) for each in ("3.6", "3.7")),
-        *(pytest.param(each, True, marks=pytest.mark.slow) for each in CURRENT),
-    ],
+    "release",
+    ["3.4", "3.5", *(pytest.param(v, marks=pytest.mark.slow) for v in ("3.6", "3.7"))],
 )
-def test_members_agree_after_each_history_of_alarms(tmp_path, release, restarts):
+def test_members_agree_after_each_history_of_alarms(tmp_path, release):
     # Without `--emulate`, miniet does not join a 3.7 cluster.
     kinds = [Kind(ETCD, release), Kind(MINIET, release if release == "3.7" else "")]
     if not kinds[0].is_here:
         pytest.skip(f"etcd {release} is not installed")
-    histories = [each for each in HISTORIES if ("restart" in each) == restarts]
     cluster = Cluster(tmp_path, kinds)
     etcd, own = cluster.nodes
     for node in cluster.nodes:
@@ -66,7 +63,7 @@ def test_members_agree_after_each_history_of_alarms(tmp_path, release, restarts)
         with ApiClient(etcd.endpoint) as client:
             version = client.status().version
             add_users(client)
-        for number, history in enumerate(histories, 1):
+        for number, history in enumerate(HISTORIES, 1):
             with client_of(etcd.endpoint, "root") as client:
                 add_targets(client, number)
             play(cluster.nodes, history)
@@ -75,3 +72,21 @@ def test_members_agree_after_each_history_of_alarms(tmp_path, release, restarts)
                     found = try_requests(client, number)
                 assert found == outcomes_after(history, rules), (history, str(node))
             assert state_of(etcd) == state_of(own), history
+
+
+def test_etcd_3_4_checks_permissions_again_after_a_restart(tmp_path):
+    with RealEtcd(tmp_path, "--bcrypt-cost=4") as etcd:
+        with ApiClient(etcd.endpoint) as client:
+            add_users(client)
+        with client_of(etcd.endpoint, "root") as client:
+            client.call("Alarm", **alarm_fields("+NOSPACE1"))
+            client.call("DeleteRange", key=b"a")  # saves the applied index
+        etcd.stop()
+        etcd.spawn()
+        wait_until(lambda: is_denied(etcd), "etcd denies a delete")
+
+
+def is_denied(etcd):
+    with suppress(CallRefused), client_of(etcd.endpoint, "guest") as client:
+        return client.refusal("DeleteRange", key=b"a").text == DENIED
+    return False

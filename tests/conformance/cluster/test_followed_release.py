@@ -243,3 +243,19 @@ def test_nested_txn_without_auth_is_disputed_only_under_an_alarm(tmp_path, has_a
     else:
         with server:
             assert server.dump() == {"a": ""}
+
+
+def test_unapplied_alarm_is_disputed_if_auth_is_enabled(tmp_path):
+    with RealEtcd(tmp_path / "data", *SOON, *LATE) as etcd:
+        endpoint = etcd.client_url.removeprefix("http://")
+        enable_auth(endpoint)
+        with client_of(endpoint, "root") as client:
+            client.call("Put", key=b"a")
+            client.call("Alarm", action="ACTIVATE", memberID=1, alarm="NOSPACE")
+        with ApiClient(endpoint) as client:
+            client.call("DeleteRange", key=b"a")
+        etcd.kill()
+    with pytest.raises(DataError, match="depends on etcd's release"):
+        miniet.Server(etcd.data_dir, convert_etcd_data=True).start()
+    with miniet.Server(etcd.data_dir, convert_etcd_data=True, emulate="3.4") as server:
+        assert server.dump() == {}

@@ -262,9 +262,8 @@ def test_alarms_change_the_checks_of_an_entry_as_in_the_followed_release(
     assert outcome(*DENIED["switch authentication off"]) == of_role
 
 
-@pytest.mark.parametrize("pair", ["3.5.35 3.5.36", "3.5.37 3.6.18"])
-def test_releases_that_differ_during_alarms_have_different_rules(pair: str) -> None:
-    old, new = map(release_of, pair.split())
+def test_releases_that_differ_during_alarms_have_different_rules() -> None:
+    old, new = release_of("3.5.35"), release_of("3.5.36")
     assert old.apply_rules != new.apply_rules
 
 

@@ -201,8 +201,8 @@ MUTATIONS = (
     _apply(
         name="engine/checks-during-alarm",
         breaks="a member denies a delete that etcd 3.4 applies during an alarm",
-        old="release.authorizes_during_alarms or not alarms.is_newly_raised",
-        new="release.authorizes_during_alarms or alarms is not None",
+        old="release.authorizes_during_alarms or not self.alarms.is_any_up",
+        new="release.authorizes_during_alarms or self.alarms is not None",
         tests=("tests/unit/engine/test_authorization.py",),
     ),
     _apply(

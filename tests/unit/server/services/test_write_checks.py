@@ -58,21 +58,6 @@ def test_size_limit_is_checked_before_alarms_and_permissions(clients):
         assert refusal.text == "etcdserver: request is too large"
 
 
-def test_corrupt_alarm_outlasts_a_nospace_alarm_without_authentication():
-    with Server(emulate="3.5") as server, ApiClient(server.endpoint) as client:
-        for step in ("+CORRUPT1", "+NOSPACE1", "-NOSPACE1"):
-            client.call("Alarm", **alarm_fields(step))
-        for method, fields in {
-            "Put": {"key": b"a"},
-            "DeleteRange": {"key": b"a"},
-            "Txn": {"success": [{"request_put": {"key": b"a"}}]},
-            "Compact": {"revision": 1},
-            "LeaseGrant": {"TTL": 10},
-            "LeaseRevoke": {"ID": 1},
-        }.items():
-            assert client.refusal(method, **fields).text == alarm_histories.CORRUPT
-
-
 def test_delete_is_checked_although_the_alarm_is_not_applied_yet():
     async def main():
         async with AsyncServer(emulate="3.4") as server:
@@ -83,7 +68,7 @@ def test_delete_is_checked_although_the_alarm_is_not_applied_yet():
                 call(server, "Maintenance/Alarm", alarm, token)
             )
             await asyncio.sleep(0)
-            assert not server._driver.engine.alarms.kinds
+            assert not server._driver.engine.alarms.is_any_up
             with pytest.raises(PermissionDeniedError):
                 await call(server, "KV/DeleteRange", DELETE, token)
             await raising
