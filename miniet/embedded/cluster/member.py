@@ -2,11 +2,13 @@
 
 import re
 import signal
+import socket
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
 
 from miniet.clock import monotonic
 from miniet.common.private_files import open_private
@@ -214,6 +216,18 @@ class Member(Controls):
             flags = self._command[len(COMMAND) :]
             check_stored_data(self.data_dir, flags, self._environment)
 
+    def _check_port(self) -> None:
+        """Refuse a port that is taken: its server would pass for this member."""
+        url = urlsplit(self._own_url)
+        with (
+            suppress(OSError),
+            socket.create_connection((url.hostname, url.port or 0), _PROBE_S),
+        ):
+            raise StartError(
+                f"{self.name} was not started, because another server listens on "
+                f"{url.netloc}; stop that server first"
+            )
+
     def _spawn(self) -> None:
         check_can_start(self.name)
         if not self.log_path.parent.is_dir():
@@ -222,6 +236,8 @@ class Member(Controls):
                 "a current member from cluster.members"
             )
         self.kill()  # releases the resources of a crashed process
+        if not self._has_pipe:
+            self._check_port()
         flag = f"--data-dir={self.data_dir}"
         environment = self._environment
         is_given = "-convert-etcd-data" in " ".join(map(str, self._command))

@@ -8,6 +8,8 @@ from itertools import product
 import pytest
 
 import miniet
+from miniet.embedded.cluster.layout import Address
+from miniet.embedded.cluster.ports import free_ports
 from miniet.embedded.cluster.status import read_release
 from miniet.pb import rpc_pb2
 from miniet.releases import CURRENT
@@ -228,3 +230,12 @@ def test_cluster_commits_a_raft_entry_to_unblock_a_starting_member_only_if_neede
         client.put("after")
         assert client.status().raftIndex == index + entry_count + 1
         assert all(member.is_running for member in cluster.members)
+
+
+def test_another_server_on_a_members_port_is_not_taken_for_that_member(etcd):
+    address = Address("infra1", int(etcd.endpoint.rpartition(":")[2]), *free_ports(1))
+    cluster = miniet.Cluster(
+        1, command=[binary_of("3.6")], addresses=[address], has_gates=False
+    )
+    with pytest.raises(miniet.StartError, match="another server listens"), cluster:
+        pass
