@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Sequence
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 
 import click
@@ -100,9 +100,9 @@ def command(
     miniet keys /var/lib/etcd      a data directory, even while it is in use
     miniet keys backup.db          a file written by etcdctl snapshot save
 
-    From a running server, this downloads a snapshot to a temporary file. It cancels
-    before the member runs out of quota or disk space. Raft log usage is available only
-    from a data directory.
+    From a running server, this downloads a snapshot to a temporary file. It refuses
+    or cancels if the member is short of quota or disk space. Raft log usage is
+    available only from a data directory.
 
     Exit status: 0 on success, 2 on error.
     """
@@ -176,7 +176,7 @@ def _read_server(
             server, read_heap(server), samples=False, is_bounded=True
         )
         try:
-            with closing(SnapshotCopy(client, capture, server.process)) as copy:
+            with closing(SnapshotCopy(server, capture)) as copy:
                 _download(copy)
                 answer = _read_copy(copy, tally)
             return _Answer(capture, answer.unseen, [*answer.notes, _FOR_THE_LOG])
@@ -202,26 +202,26 @@ def _read_server(
 
 
 def _download(copy: SnapshotCopy) -> None:
-    is_announced = False
+    advance = None
 
     def on_progress(done: int, total: int) -> None:
-        nonlocal is_announced
+        nonlocal advance
         if suspensions:
             raise DownloadError(
                 "cancelled the download at Ctrl-Z, because a suspended download "
                 "cannot watch the member",
                 "run the command again",
             )
-        if not is_announced:  # only now has the server accepted the request
+        if advance is None:  # only now has the server accepted the request
             note = f"Downloading a snapshot of {size(total)} to {copy.directory}."
             print_notes([f"{note} Set TMPDIR to use another disk."])
-            is_announced = True
+            advance = bar.enter_context(progress("Downloading"))
         advance(done, total)
 
     with (
         exit_on_signals(),
         recording_signals(["SIGTSTP"]) as suspensions,
-        progress("Downloading") as advance,
+        ExitStack() as bar,
     ):
         copy.download(on_progress)
 

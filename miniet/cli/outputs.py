@@ -43,7 +43,7 @@ class Output(click.Path):
         if not self._may_write(path := Path(value)):
             self.fail(
                 f"{escape(str(path))} exists and is not {self._what}, so it will not "
-                "be overwritten. Nothing was changed. Name a new file for the output.",
+                "be overwritten. Nothing was changed. Choose another output path.",
                 param,
                 ctx,
             )

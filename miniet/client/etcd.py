@@ -364,7 +364,7 @@ class EtcdClient(Calls):
         return attempt()
 
     def snapshot(
-        self, *, timeout_s: float | None = None
+        self, *, deadline_s: float | None = None
     ) -> Generator[rpc_pb2.SnapshotResponse]:
         """Stream a snapshot of the database as SnapshotResponses.
 
@@ -373,18 +373,20 @@ class EtcdClient(Calls):
         response.
 
         Args:
-            timeout_s: a deadline for the whole stream, which the server enforces too.
+            deadline_s: a time limit for the whole stream; the server enforces it too.
         """
 
         def begin() -> tuple[list[Any], Generator[Any]]:
-            responses = self._snapshot(timeout_s)
+            responses = self._snapshot(deadline_s)
             return [*islice(responses, 1)], responses
 
         first, others = self._with_any_tls(begin)
         with closing(others):
             yield from chain(first, others)
 
-    def _snapshot(self, timeout_s: float | None) -> Generator[rpc_pb2.SnapshotResponse]:
+    def _snapshot(
+        self, deadline_s: float | None
+    ) -> Generator[rpc_pb2.SnapshotResponse]:
         if self.credentials.user and not self._metadata:
             self._log_in()
         check_threads("snapshots")
@@ -393,7 +395,7 @@ class EtcdClient(Calls):
             request_serializer=methodcaller("SerializeToString"),
             response_deserializer=rpc_pb2.SnapshotResponse.FromString,
         )
-        timeout = None if timeout_s is None else grpc_timeout(timeout_s)
+        timeout = None if deadline_s is None else grpc_timeout(deadline_s)
         with self._closer:
             call: Any = method(rpc_pb2.SnapshotRequest(), timeout, self._metadata)
             watchdog = Watchdog(call, self._timeout_s)

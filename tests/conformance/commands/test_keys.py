@@ -15,6 +15,7 @@ from click.testing import CliRunner
 from miniet import Cluster, Server
 from miniet.cli.group import main
 from miniet.client import EtcdClient
+from miniet.diagnosis.evidence.endpoint import download
 from miniet.pb import rpc_pb2
 from tests.conformance.api.conftest import NEEDS_ETCD
 from tests.conformance.api.targets import etcd_binary
@@ -237,6 +238,12 @@ def test_live_keys_name_the_cause_if_they_fill_the_backend(
         headline = _headline(*login)
     assert re.match(r"About [0-4]?\d % of the backend's", headline)
     assert re.search("/a/ holds 100 % of .* of live keys and values", headline)
+
+
+def test_live_keys_need_no_disk_space(monkeypatch):
+    monkeypatch.setattr(download, "RESERVE_BYTES", 1 << 60)
+    with _reader_login(3, 10) as login:
+        assert _keys(*login)["total"]["key_count"] == 3
 
 
 def test_user_without_the_root_role_is_told_what_a_large_store_needs() -> None:

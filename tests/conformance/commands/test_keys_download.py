@@ -8,6 +8,7 @@ import threading
 from contextlib import closing, contextmanager, suppress
 from itertools import cycle
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
@@ -17,10 +18,12 @@ from miniet.client import NO_CREDENTIALS, ClientError, EtcdClient
 from miniet.client.endpoint import Endpoint
 from miniet.client.slow import SlowClient
 from miniet.common.units import MIB
-from miniet.diagnosis.evidence.endpoint import download
+from miniet.diagnosis.evidence.endpoint import backend_watch, download
 from miniet.diagnosis.evidence.endpoint.download import DownloadError, SnapshotCopy
 from miniet.memory import datadir
+from miniet.pb import rpc_pb2
 from miniet.probe.capture import read_capture
+from miniet.probe.etcd_server import EtcdServer
 from miniet.probe.pages import Pages
 from tests.support.binaries import find_binary
 from tests.support.cgroup import can_create_cgroups, new_cgroup
@@ -39,6 +42,11 @@ RELEASES = [
     *("3.4", "3.6"),
     *(pytest.param(each, marks=pytest.mark.slow) for each in ("3.5", "3.7")),
 ]
+
+
+@pytest.fixture(autouse=True)
+def _short_measurement(monkeypatch):
+    monkeypatch.setattr(backend_watch, "MEASURE_S", 0.01)
 
 
 @contextmanager
@@ -73,7 +81,8 @@ def download_during(endpoint, action, capture=None):
     """
     with StalledClient(endpoint) as client:
         actions = [action]
-        with closing(SnapshotCopy(client, capture or read_capture(endpoint))) as copy:
+        server = EtcdServer.open(client, None)
+        with closing(SnapshotCopy(server, capture or read_capture(endpoint))) as copy:
             copy.download(lambda *_: actions and actions.pop()(client.closed))
             return os.path.getsize(copy.path)
 
@@ -109,7 +118,9 @@ def test_download_is_cancelled_at_half_of_the_remaining_quota(tmp_path, release)
     flag = f"--quota-backend-bytes={QUOTA}"
     with member(tmp_path, flag, release=release) as (etcd, client):
         half = (client.status().dbSize + QUOTA) // 2
-        with pytest.raises(DownloadError, match=r"half of .* nothing was changed"):
+        with pytest.raises(
+            DownloadError, match=r"half of .* grew .* nothing was changed"
+        ):
             download_during(etcd.client_url, rewriting(client))
         wait_for_snapshots(etcd)
         status = client.status()
@@ -128,6 +139,35 @@ def test_download_is_cancelled_before_a_mostly_free_file_at_its_quota_grows(tmp_
         with pytest.raises(DownloadError, match="half of"):
             download_during(etcd.client_url, rewriting(client))
         assert (client.status().dbSize, client.status().errors) == (before, [])
+
+
+@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize(("value_bytes", "exit_code"), [(10, 0), (MIB, 2)])
+def test_little_room_is_refused_only_beside_heavy_writes(
+    tmp_path, monkeypatch, release, value_bytes, exit_code
+):
+    def write(seconds):
+        client.put("/app/written", bytes(value_bytes))
+        now.append(now[-1] + 1)
+
+    now = [0]
+    clock = SimpleNamespace(sleep=write, monotonic=lambda: now[-1])
+    monkeypatch.setattr(backend_watch, "time", clock)
+    flag = f"--quota-backend-bytes={8 * MIB}"
+    with member(tmp_path, flag, release=release) as (etcd, client):
+        result = keys(etcd.client_url)
+        wait_for_snapshots(etcd, 0 if exit_code else 1)
+    assert result.exit_code == exit_code
+    assert ("could raise NOSPACE; nothing was" in result.stderr) == bool(exit_code)
+
+
+def test_alarm_that_is_raised_during_a_download_is_reported(tmp_path):
+    alarm = rpc_pb2.AlarmRequest(action="ACTIVATE", alarm="NOSPACE", memberID=1)
+    with member(tmp_path) as (_, client):
+        watch = backend_watch.BackendWatch(client, QUOTA, has_no_space=False)
+        assert "NOSPACE" not in watch.aftermath()
+        client.call("Maintenance/Alarm", alarm, rpc_pb2.AlarmResponse)
+        assert "NOSPACE is now raised, and `miniet doctor 127." in watch.aftermath()
 
 
 def test_download_continues_beside_writes_that_fit(tmp_path):
@@ -160,16 +200,16 @@ def test_member_with_a_nospace_alarm_is_read_until_it_would_block(tmp_path, rele
         wait_until(lambda: client.status().errors, "NOSPACE is raised")
         assert download_during(etcd.client_url, deleting(KEYS[:2]))
         # At 8 MiB, etcd would enlarge its memory map, and wait for the snapshot.
-        with pytest.raises(DownloadError, match="have grown the backend"):
+        with pytest.raises(DownloadError, match="of new space"):
             download_during(etcd.client_url, deleting(KEYS[2:]))
         assert client.status().dbSize < 8 * MIB
 
 
 def test_growth_is_limited_without_a_quota(tmp_path, monkeypatch):
-    monkeypatch.setattr(download, "GROWTH_BYTES", MIB)
+    monkeypatch.setattr(backend_watch, "GROWTH_BYTES", MIB)
     with member(tmp_path, "--quota-backend-bytes=-1") as (etcd, client):
         assert keys(etcd.client_url).exit_code == 0
-        with pytest.raises(DownloadError, match=r"grown the backend by 1\.0 MiB"):
+        with pytest.raises(DownloadError, match=r"used 1\.0 MiB of new space"):
             download_during(etcd.client_url, rewriting(client))
 
 
@@ -244,12 +284,18 @@ def test_disk_needs_room_for_the_snapshot_and_the_reserve(tmp_path):
         member(tmp_path) as (etcd, _),
     ):
         refused = keys(etcd.client_url, TMPDIR=str(disk.path))
-        wait_for_snapshots(etcd, 0)
+        wait_for_snapshots(etcd)
         disk.grow(download.RESERVE_BYTES + 5 * MIB)
         assert keys(etcd.client_url, TMPDIR=str(disk.path)).exit_code == 0
     assert refused.exit_code == 2
     assert "has room for 130.0 MiB" in refused.stderr
     assert "nothing was changed; set TMPDIR" in refused.stderr
+
+
+def test_missing_temporary_directory_is_not_replaced_by_another(etcd, tmp_path):
+    result = keys(etcd.endpoint, TMPDIR=str(tmp_path / "typo"))
+    assert result.exit_code == 2
+    assert "typo: No such file or directory; nothing was changed" in result.stderr
 
 
 def test_download_stops_and_frees_the_disk_if_the_reserve_shrinks(
