@@ -22,6 +22,7 @@ from miniet.cli.target import (
 from miniet.cli.types import hide_bounds
 from miniet.client import ClientError, Credentials
 from miniet.client.endpoint import is_path
+from miniet.client.probing import ProbeClient
 from miniet.common.units import size
 from miniet.diagnosis.evidence.endpoint.download import DownloadError, SnapshotCopy
 from miniet.diagnosis.evidence.endpoint.small_scan import scan_keys
@@ -37,7 +38,6 @@ from miniet.memory.records import to_json
 from miniet.probe.capture import capture_etcd, own_capture
 from miniet.probe.etcd_server import EtcdServer
 from miniet.probe.go_heap import read_heap
-from miniet.probe.patience import ProbeClient
 from miniet.report import text
 
 _OF_LOG = ("log_entry_count", "log_bytes")

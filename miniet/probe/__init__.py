@@ -5,7 +5,6 @@
     counts       its counts, derived with `raft_log` and `traffic`
     go_heap      its Go heap, from the metrics, the `heap_profile` and its `heap_owners`
     health       alarms, leader and members
-    patience     the timeouts after a member has fallen silent
     etcd_process its process on this machine, read through `host_files` and `sockets`
 
 A real etcd does not report the sizes of its data structures. The counts are exact where

@@ -10,8 +10,8 @@ from miniet.client.connections import connect
 from miniet.client.credentials import Credentials
 from miniet.client.endpoint import Endpoint
 from miniet.client.errors import ClientError
+from miniet.client.probing import AFTER_SILENCE_S
 from miniet.probe.metrics import MetricSample
-from miniet.probe.patience import AFTER_SILENCE_S
 
 PAGE_TIMEOUT_S = 30.0
 """Long, because a heap profile that first forces a GC of several GB takes seconds."""

@@ -13,12 +13,12 @@ from click.testing import CliRunner
 
 from miniet.cli.group import main
 from miniet.client import ClientError, EtcdClient
+from miniet.client.probing import ProbeClient
 from miniet.common.units import MIB
 from miniet.diagnosis.doctor.diagnosis import diagnose
 from miniet.diagnosis.evidence import collect
 from miniet.pb import rpc_pb2
 from miniet.probe.pages import Pages
-from miniet.probe.patience import ProbeClient
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 
@@ -139,8 +139,8 @@ def test_only_the_doctor_makes_a_corrupt_member_hash_its_backend(tmp_path):
 
 
 def test_requests_after_a_timeout_wait_only_briefly(tmp_path, monkeypatch):
-    for module in "pages", "patience":
-        monkeypatch.setattr(f"miniet.probe.{module}.AFTER_SILENCE_S", 0.5)
+    for module in "probe.pages", "client.probing":
+        monkeypatch.setattr(f"miniet.{module}.AFTER_SILENCE_S", 0.5)
     forever = 1e6  # the test's own timeout comes first
     with (
         filled(tmp_path, "3.6", "few") as etcd,

@@ -14,6 +14,7 @@ from google.protobuf.json_format import MessageToDict
 
 from miniet.client import ClientError, EtcdClient
 from miniet.client.endpoint import Endpoint
+from miniet.client.probing import ProbeClient
 from miniet.common.commands import command
 from miniet.diagnosis.evidence.configuration import configuration_of
 from miniet.diagnosis.evidence.endpoint.small_scan import scan_keys
@@ -38,7 +39,6 @@ from miniet.probe.go_heap import go_memory, read_profile
 from miniet.probe.health import is_refused_by_learner
 from miniet.probe.metrics import MetricSample
 from miniet.probe.pages import Pages
-from miniet.probe.patience import ProbeClient
 
 FILE_SCAN_BYTES_MAX = 2 << 30
 FILE_SCAN_REVISIONS_MAX = 1_000_000
