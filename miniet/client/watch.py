@@ -86,7 +86,7 @@ class WatchStream:
                 within the client's timeout.
         """
         while not self._events:
-            self._accept(self.receive_in_time())
+            self._accept(self._receive_in_time())
         return self._events.popleft()
 
     def _accept(self, response: rpc_pb2.WatchResponse) -> None:
@@ -96,10 +96,9 @@ class WatchStream:
             raise ClientError(f"the watch was cancelled: {response.cancel_reason}")
         self._events.extend(map(event_of, response.events))
 
-    def receive_in_time(
+    def _receive_in_time(
         self, problem: str = "no watch event arrived"
     ) -> rpc_pb2.WatchResponse:
-        """Like `receive`, but cancel the stream after the client's timeout."""
         if self._watchdog is None:
             with self._closer:
                 self._watchdog = Watchdog(self._call, self._timeout_s)
@@ -124,7 +123,7 @@ class WatchStream:
         """
         created = 0
         while created < self.watcher_count:
-            response = self.receive_in_time("the server did not create the watcher")
+            response = self._receive_in_time("the server did not create the watcher")
             if response.canceled:
                 raise ClientError(
                     f"the server refused to create a watcher: {response.cancel_reason}"

@@ -173,7 +173,7 @@ class PendingEvents(WatchStream):
             if not self._is_probing:
                 self._send_probe()
             while self._is_probing:
-                response = self.receive_in_time()
+                response = self._receive_in_time()
                 if response.watch_id == _PROBE_ID:
                     self._is_probing = not response.canceled
                     continue

@@ -143,12 +143,9 @@ def _fall_behind(lab: Lab, subject: Subject) -> None:
 
 def _read_all(subject: Subject, streams: Sequence[WatchStream], count: int) -> None:
     """Read `count` events from each stream, in turn."""
-    left = dict.fromkeys(streams, count)
     for _ in subject.each(range(count), "catching up"):
-        for stream in [stream for stream in left if left[stream] > 0]:
-            left[stream] -= len(stream.receive_in_time().events)
-        if max(left.values()) <= 0:
-            break
+        for stream in streams:
+            next(stream)  # unlike `receive`, this gives up on a silent server
 
 
 def explain(variants: Sequence[Variant]) -> Findings:
