@@ -18,7 +18,12 @@ from miniet.embedded.controls import Controls
 from miniet.embedded.hosting.child_link import COMMAND, ChildLink
 from miniet.embedded.link import Link
 from miniet.embedded.processes.launch import python_command
-from miniet.embedded.processes.process import STOP_S_MAX, Process, check_can_start
+from miniet.embedded.processes.process import (
+    STOP_S_MAX,
+    Process,
+    check_can_start,
+    pause,
+)
 from miniet.embedded.proxy.gate_faults import GateFaults
 from miniet.embedded.setup.own_clients import OwnClients
 from miniet.embedded.setup.preload import is_test_run, restore_unloaded
@@ -38,6 +43,8 @@ MINIET = (*python_command("miniet"), "serve")
 also accepts test controls, such as fault injection, through a pipe."""
 START_S_MAX = 60.0
 """Startup timeout. A restart replays the WAL, which takes seconds per GiB."""
+_CLOSING_S_MAX = 2.0
+"""How long a killed etcd may outlive the wrapper script that started it."""
 _PROBE_S = 1.0
 _UNBLOCK_S = 5.0
 """Seconds between attempts to unblock a real etcd whose startup is stuck; see
@@ -218,11 +225,13 @@ class Member(Controls):
 
     def _check_port(self) -> None:
         """Refuse a port that is taken: its server would pass for this member."""
-        url = urlsplit(self._own_url)
-        with (
-            suppress(OSError),
-            socket.create_connection((url.hostname, url.port or 0), _PROBE_S),
-        ):
+        url, deadline_s = urlsplit(self._own_url), monotonic() + _CLOSING_S_MAX
+        with suppress(OSError):
+            while monotonic() < deadline_s:
+                socket.create_connection(
+                    (url.hostname, url.port or 0), _PROBE_S
+                ).close()
+                pause(_CLOSING_S_MAX / 100)
             raise StartError(
                 f"{self.name} was not started, because another server listens on "
                 f"{url.netloc}; stop that server first"
