@@ -14,7 +14,7 @@ from math import ceil
 from miniet.client import ClientError, EtcdClient
 from miniet.common.commands import command
 from miniet.common.units import MIB, size
-from miniet.memory.etcd_sizes import PAGE_BYTES
+from miniet.memory.etcd_sizes import RECORD_BYTES
 from miniet.probe.health import parse_alarms
 from miniet.probe.pages import Pages
 from miniet.releases import BATCH_S, MAX_REQUEST_BYTES
@@ -81,7 +81,7 @@ class BackendWatch:
         entries = max(self._client.status().raftIndex - first, 0)
         written: float = entries * MAX_REQUEST_BYTES
         if before is not None and after is not None and before <= after:
-            written = min(written, after - before + entries * PAGE_BYTES)
+            written = min(written, after - before + entries * RECORD_BYTES)
         return written / (time.monotonic() - began_s)
 
     def problem(self) -> str:
