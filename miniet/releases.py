@@ -362,7 +362,11 @@ class Release:
     authorizes_txn_put_options: bool = False
     """Applying a txn checks the permissions for `prev_kv` and `lease` of its puts."""
     authorizes_during_alarms: bool = False
-    """Applying an entry checks its permissions even while an alarm is active."""
+    """Applying an entry checks its permissions even after an alarm was raised.
+
+    Earlier releases check none until the member restarts or installs a snapshot, or
+    until the last NOSPACE or the last CORRUPT alarm is disarmed.
+    """
     status_caller: Caller = "anyone"
     list_caller: Caller = "anyone"
     """The privilege required to list the members and the alarms."""

@@ -15,6 +15,9 @@ _ENFORCED: Final = frozenset((int(AlarmType.NOSPACE), int(AlarmType.CORRUPT)))
 class Alarms:
     """The set of active alarms; only applied requests change it.
 
+    is_newly_raised: whether the last change of NOSPACE or CORRUPT since `restore`
+        raised an alarm; see `Release.authorizes_during_alarms`. etcd does not store it.
+
     Memory: a pair of ints per alarm; there are only a few alarms.
     """
 
@@ -24,10 +27,11 @@ class Alarms:
         self._active: dict[tuple[int, int], None] = {}
         # Invariant: the alarm types in `_active`. Cached, since each write checks them.
         self._kinds: frozenset[int] = frozenset()
+        self.is_newly_raised = False
         self.nospace_total = 0  # NOSPACE alarms raised since startup
 
     def restore(self) -> None:
-        """Load the alarms from the backend at startup.
+        """Load the alarms from the backend, at startup or after a leader's snapshot.
 
         Raises:
             DataError: a key in the bucket is not an alarm.
@@ -40,6 +44,7 @@ class Alarms:
         except ValueError as error:
             raise DataError(f"cannot read the stored alarms: {error}") from error
         self._kinds = frozenset(kind for _, kind in self._active)
+        self.is_newly_raised = False
 
     def apply(self, request: AlarmRequest) -> list[tuple[int, int]]:
         """Apply an alarm request; return the alarms that it asked for or changed.
@@ -52,7 +57,9 @@ class Alarms:
         if request.alarm == AlarmType.NONE:
             return []
         changed = self._change(request, (request.member_id, request.alarm))
-        self._kinds = frozenset(kind for _, kind in self._active)
+        before, self._kinds = self._kinds, frozenset(kind for _, kind in self._active)
+        if self._kinds != before and request.alarm in _ENFORCED:
+            self.is_newly_raised = self._kinds > before
         return changed
 
     def _change(

@@ -8,8 +8,8 @@ rules of such a release, that check is skipped here too, because a committed ent
 have the same outcome on all members. The server runs `check_fully` before it proposes a
 request, so miniet's own clients cannot exploit that.
 
-etcd checks again after a restart, and so disagrees with its own peers. Here the outcome
-depends only on the replicated state, so miniet's members always agree with each other.
+Such a member checks again after a restart, and then disagrees with its peers about an
+entry that fails the check. So miniet proposes no such entry; see `identity_to_propose`.
 """
 
 from collections.abc import Callable
@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from miniet.auth import AuthStore, Identity
+from miniet.auth.store import ROOT
 from miniet.clock import Clock
 from miniet.common.steps import Steps
 from miniet.engine import txn
@@ -74,6 +75,7 @@ _CORRUPT: Final = AlarmType.CORRUPT
 _NOSPACE: Final = AlarmType.NOSPACE
 
 # Requests that a member with a CORRUPT alarm refuses.
+_LAST_AUTH_REVISION: Final = (1 << 63) - 1
 _REFUSED_WHEN_CORRUPT: Final = (
     PutRequest,
     DeleteRangeRequest,
@@ -167,7 +169,7 @@ class Applier:
         release = self.release
         cost_bytes = self._check_alarms(request)
         if self.auth.is_enabled and (
-            release.authorizes_during_alarms or not self.alarms.is_any_up
+            release.authorizes_during_alarms or not self.alarms.is_newly_raised
         ):
             self.authorization.check(identity, request, release)
         return not cost_bytes or self.quota.allows(self.backend.size_bytes, cost_bytes)
@@ -191,6 +193,21 @@ class Applier:
         self._check_alarms(request)
         if self.auth.is_enabled:
             self.authorization.check(identity, request)
+
+    def identity_to_propose(self, identity: Identity | None) -> Identity | None:
+        """Return the identity under which all members apply an authorized request.
+
+        If only some members check permissions, a change of roles before the entry is
+        applied would make them disagree. Root at the last auth revision always passes.
+        """
+        is_disputed = (
+            self.alarms.is_any_up and not self.release.authorizes_during_alarms
+        )
+        return (
+            Identity(ROOT, _LAST_AUTH_REVISION)
+            if identity and is_disputed
+            else identity
+        )
 
     def may_skip_checks(self, request: Request) -> bool:
         """Return whether a request without permission might still be applied."""

@@ -154,7 +154,7 @@ class Engine:
             self._raft,
             self.request_ids,
             clock,
-            state.access,
+            lambda: self.identity_to_propose(state.access.server_identity()),
             timeout_s=config.request_timeout_s,
             timeout_error=self._leadership.timeout_error,
             request_bytes_max=config.max_request_bytes,
@@ -347,6 +347,10 @@ class Engine:
         except RequestError:
             self._proposals.check_size(kind, body, identity)
             raise
+
+    def identity_to_propose(self, identity: Identity | None) -> Identity | None:
+        """Return the identity for the entry of a request that passed `check_fully`."""
+        return self._applier.identity_to_propose(identity)
 
     def may_skip_checks(self, request: Request) -> bool:
         """Return whether `rules` might apply a request that fails `check_fully`."""

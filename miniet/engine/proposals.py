@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from miniet.auth import Access, Identity
+from miniet.auth import Identity
 from miniet.clock import Clock
 from miniet.engine.errors import RequestTooLargeError, StoppedError
 from miniet.engine.request_codec import decode, encode, encode_body
@@ -71,7 +71,7 @@ class Proposals:
         raft: RawNode,
         request_ids: RequestIds,
         clock: Clock,
-        access: Access,
+        own_identity: Callable[[], Identity | None],
         *,
         timeout_s: float,
         timeout_error: Callable[[float], RequestError],
@@ -80,7 +80,7 @@ class Proposals:
         self._raft = raft
         self._ids = request_ids
         self._clock = clock
-        self._access = access
+        self._own_identity = own_identity
         self._request_bytes_max = request_bytes_max
         self._waiters = Waiters(timeout_s, timeout_error)
         # Proposals and membership changes that have not been passed to raft yet.
@@ -202,7 +202,7 @@ class Proposals:
     def propose_own(self, request: OwnRequest, answer: Answer = ignore) -> None:
         """Propose a request that the member itself created, rather than a client."""
         kind, body = encode_body(request)
-        identity = self._access.server_identity()
+        identity = self._own_identity()
         self.propose(kind, body, answer, identity=identity, is_own=True)
 
     def propose_fact(

@@ -15,7 +15,7 @@ _FULL, _FULL_UNCHECKED = (NO_SPACE, DENIED, DENIED), (NO_SPACE, APPLIED, APPLIED
 _BROKEN, _BROKEN_UNCHECKED = (CORRUPT, CORRUPT, DENIED), (CORRUPT, CORRUPT, APPLIED)
 
 # History -> outcomes up to 3.5.35, and in later releases. `+` raises an alarm and `-`
-# disarms it; the digit is the ID of its member. `restart` restarts only miniet.
+# disarms it; the digit is the ID of its member. `restart` restarts all members.
 _OUTCOMES = {
     "+NOSPACE1": (_FULL_UNCHECKED, _FULL),
     "+CORRUPT1": (_BROKEN_UNCHECKED, _BROKEN),
@@ -23,7 +23,8 @@ _OUTCOMES = {
     "+NOSPACE1 +NOSPACE2 -NOSPACE1": (_FULL_UNCHECKED, _FULL),
     "+NOSPACE1 -CORRUPT1": (_FULL_UNCHECKED, _FULL),
     "+NOSPACE1 +CORRUPT1": (_BROKEN_UNCHECKED, _BROKEN),
-    "+NOSPACE1 restart": (_FULL_UNCHECKED, _FULL),
+    "+NOSPACE1 restart": (_FULL, _FULL),
+    "+NOSPACE1 restart +NOSPACE2": (_FULL, _FULL),
 }
 HISTORIES = tuple(_OUTCOMES)
 

@@ -13,6 +13,9 @@ from miniet.releases import NEWEST_RELEASE, Release, release_of
 MEASURED = ("3.4.23", "3.5.1", "3.5.33", "3.6.14", "3.7.1")
 """Releases whose memory was measured (`calibration.py`)."""
 
+_NOT_MEMORY = ("patch", "go", "catch_up_flag", "authorizes_during_alarms")
+"""Fields in which a release may differ from an equivalent one."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Profile:
@@ -69,8 +72,7 @@ def _unmeasured(release: Release) -> str:
     """
     measured = [release_of(name) for name in MEASURED]
     for other in measured:
-        alike = replace(release, patch=other.patch, go=other.go)
-        if replace(alike, catch_up_flag=other.catch_up_flag) == other:
+        if replace(release, **{n: getattr(other, n) for n in _NOT_MEMORY}) == other:
             return ""
     near = [other.name for other in measured if other.minor == release.minor]
     return (

@@ -24,7 +24,7 @@ from miniet.common.schema import (
 from miniet.common.system import is_wal_locked
 from miniet.common.terminal import get_logger
 from miniet.engine.apply import depends_on_release
-from miniet.engine.auth_calls import AuthRequest
+from miniet.engine.auth_calls import AuthKind, AuthRequest
 from miniet.engine.request_codec import decode
 from miniet.engine.requests import (
     AlarmAction,
@@ -196,8 +196,11 @@ def _may_be_unchecked(version: str, request: Request) -> bool:
     That can happen only during an alarm, which itself rejects puts.
     """
     oldest = release_of(version) if can_emulate(version) else BASE_RELEASE
-    is_checked = DeleteRangeRequest | TxnRequest | LeaseRevokeRequest | AuthRequest
-    return not oldest.authorizes_during_alarms and isinstance(request, is_checked)
+    if oldest.authorizes_during_alarms:
+        return False
+    if isinstance(request, AuthRequest):
+        return request.kind != AuthKind.AUTHENTICATE
+    return isinstance(request, DeleteRangeRequest | TxnRequest | LeaseRevokeRequest)
 
 
 def _check_replay(database: Path, wal: Path, log: MemoryStorage) -> None:
@@ -209,7 +212,7 @@ def _check_replay(database: Path, wal: Path, log: MemoryStorage) -> None:
     # Releases disagree only about authentication, and about what alarms reject.
     with closing(open_tree_file(database)) as file:
         has_auth = dict(file.pairs(AUTH_BUCKET)).get(AUTH_ENABLED_KEY) == b"\x01"
-        has_alarm = any(file.pairs(ALARM_BUCKET))
+        has_alarm = had_alarm = any(file.pairs(ALARM_BUCKET))
     first, end = max(applied_index + 1, log.first_index()), log.last_index() + 1
     for entry in log.entries(first, end, NO_LIMIT) if first < end else ():
         if entry.type != EntryType.NORMAL or not entry.data:
@@ -221,9 +224,11 @@ def _check_replay(database: Path, wal: Path, log: MemoryStorage) -> None:
                 isinstance(request, AlarmRequest)
                 and request.action == AlarmAction.ACTIVATE
             )
+            # An alarm that is raised during the replay may turn off the permissions.
+            is_unchecked = has_auth and has_alarm and not had_alarm
             if (has_auth or has_alarm) and (
                 depends_on_release(request, identity)
-                or (has_auth and has_alarm and _may_be_unchecked(version, request))
+                or (is_unchecked and _may_be_unchecked(version, request))
             ):
                 raise DataError(
                     f"the outcome of entry {entry.index} depends on etcd's release",

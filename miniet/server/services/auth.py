@@ -183,8 +183,8 @@ class AuthService(Service):
         if kind == AuthKind.STATUS and not self._release.auth_status_needs_root:
             identity = self._engine.access.server_identity()
         else:
-            await self._check_write(call, kind, body, read_auth_request(kind, request))
-            identity = self._callers.identity(call)
+            record = read_auth_request(kind, request)
+            identity = await self._check_write(call, kind, body, record)
         return await self._driver.propose(kind, body, None, identity)
 
     async def _check_password(self, user: str, password: str) -> None:

@@ -125,10 +125,10 @@ class KvService(Service):
         record = delete_range_request(request)
         validation.check_range(record)
         body = request.SerializeToString()
-        await self._check_write(call, RequestKind.DELETE_RANGE, body, record)
+        identity = await self._check_write(call, RequestKind.DELETE_RANGE, body, record)
         range_total = self._engine.store.range_total
         result: DeleteRangeResult = await self._driver.propose(
-            RequestKind.DELETE_RANGE, body, record, self._callers.identity(call)
+            RequestKind.DELETE_RANGE, body, record, identity
         )
         self._observe(record, result, range_total, call)
         return await self._encode_large(result) if is_large(result) else result
@@ -155,8 +155,7 @@ class KvService(Service):
             execute = partial(txn.execute_steps, record, store, lessor, self._release)
             result = await self._read(call, record, execute)
         else:
-            await self._check_write(call, RequestKind.TXN, body, record)
-            identity = self._callers.identity(call)
+            identity = await self._check_write(call, RequestKind.TXN, body, record)
             result = await self._driver.propose(RequestKind.TXN, body, record, identity)
         self._observe(record, result, range_total, call)
         return await self._encode_large(result) if is_large(result) else result

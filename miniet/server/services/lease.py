@@ -99,9 +99,9 @@ class LeaseService(Service):
     ) -> rpc_pb2.LeaseRevokeResponse:
         """End a lease and delete its keys."""
         body, record = request.SerializeToString(), LeaseRevokeRequest(request.ID)
-        await self._check_write(call, RequestKind.LEASE_REVOKE, body, record)
+        identity = await self._check_write(call, RequestKind.LEASE_REVOKE, body, record)
         result = await self._driver.propose(
-            RequestKind.LEASE_REVOKE, body, identity=self._callers.identity(call)
+            RequestKind.LEASE_REVOKE, body, identity=identity
         )
         return rpc_pb2.LeaseRevokeResponse(header=self._header(result.revision))
 

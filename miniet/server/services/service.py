@@ -4,6 +4,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Protocol
 
+from miniet.auth import Identity
 from miniet.common.steps import Steps
 from miniet.engine.errors import LeaderChangedError
 from miniet.engine.requests import AnyKind, Request, TxnOp
@@ -66,7 +67,7 @@ class Service:
 
     async def _check_write(
         self, call: Call, kind: AnyKind, body: bytes, request: Request
-    ) -> None:
+    ) -> Identity | None:
         """Check permissions before proposing, so that members cannot disagree.
 
         Otherwise, some members could reject the request while others apply it. Older
@@ -74,21 +75,25 @@ class Service:
         `engine.authorization`. Up to 3.6, an etcd member also skips the range
         operations of a txn that another member proposed.
 
-        Do not await between this check and the proposal.
+        Returns:
+            the identity for the entry, which must be proposed without another await.
         """
         engine = self._engine
         if not self._auth.is_enabled:
-            return
+            return self._callers.identity(call)
         if not engine.may_skip_checks(request):
             if not engine.has_peers:
-                return
+                return self._callers.identity(call)
             # A rejection may be due to stale state, so check again below, after
             # catching up.
             with suppress(RequestError):
-                engine.check_fully(kind, body, request, self._callers.identity(call))
-                return
+                identity = self._callers.identity(call)
+                engine.check_fully(kind, body, request, identity)
+                return identity
         await self._catch_up()
-        engine.check_fully(kind, body, request, self._callers.identity(call))
+        identity = self._callers.identity(call)
+        engine.check_fully(kind, body, request, identity)
+        return engine.identity_to_propose(identity)
 
     async def _catch_up(self) -> None:
         """Wait until all acknowledged writes are applied, even across an election."""

@@ -1,6 +1,6 @@
 """During an alarm, miniet applies entries as etcd does, and checks its own clients."""
 
-from contextlib import suppress
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -8,7 +8,6 @@ from tests.conformance.cluster.cluster import Cluster
 from tests.conformance.cluster.node import ETCD, MINIET, Kind
 from tests.conformance.cluster.test_followed_release import client_of, restart
 from tests.support.alarm_histories import (
-    DENIED,
     HISTORIES,
     add_targets,
     add_users,
@@ -16,9 +15,7 @@ from tests.support.alarm_histories import (
     outcomes_after,
     try_requests,
 )
-from tests.support.api_client import ApiClient, CallRefused
-from tests.support.real_etcd import RealEtcd
-from tests.support.served import wait_until
+from tests.support.api_client import ApiClient
 
 pytestmark = pytest.mark.etcd
 
@@ -37,8 +34,9 @@ def play(nodes, history):
     for step in history.split():
         if step == "restart":
             # A graceful stop commits the backend, so that no alarm is replayed.
-            nodes[1].server.stop()
-            restart(nodes[1])
+            for node in nodes:
+                node.server.stop()
+            restart(*nodes)
         else:
             with client_of(nodes[0].endpoint, "root") as client:
                 client.call("Alarm", **alarm_fields(step))
@@ -74,19 +72,28 @@ def test_members_agree_after_each_history_of_alarms(tmp_path, release):
             assert state_of(etcd) == state_of(own), history
 
 
-def test_etcd_3_4_checks_permissions_again_after_a_restart(tmp_path):
-    with RealEtcd(tmp_path, "--bcrypt-cost=4") as etcd:
+@pytest.mark.parametrize("restarted", [0, 1], ids=["etcd", "miniet"])
+def test_members_agree_on_miniets_entries_if_only_one_has_restarted(
+    tmp_path, restarted
+):
+    cluster = Cluster(tmp_path, [Kind(ETCD, "3.4"), Kind(MINIET, "")])
+    etcd, own = cluster.nodes
+    for node in cluster.nodes:
+        node.server.flags += ("--bcrypt-cost=4",)
+    with cluster:
         with ApiClient(etcd.endpoint) as client:
+            for number in range(50):
+                client.call("Put", key=b"%d" % number)
             add_users(client)
-        with client_of(etcd.endpoint, "root") as client:
-            client.call("Alarm", **alarm_fields("+NOSPACE1"))
-            client.call("DeleteRange", key=b"a")  # saves the applied index
-        etcd.stop()
-        etcd.spawn()
-        wait_until(lambda: is_denied(etcd), "etcd denies a delete")
-
-
-def is_denied(etcd):
-    with suppress(CallRefused), client_of(etcd.endpoint, "guest") as client:
-        return client.refusal("DeleteRange", key=b"a").text == DENIED
-    return False
+        play(cluster.nodes, "+NOSPACE1")
+        cluster.nodes[restarted].server.stop()
+        restart(cluster.nodes[restarted])
+        with client_of(own.endpoint, "root") as client, ThreadPoolExecutor(4) as pool:
+            calls = []
+            for number in range(50):  # each new role makes earlier identities stale
+                calls.append(pool.submit(client.call, "RoleAdd", name=f"r{number}"))
+                calls.append(
+                    pool.submit(client.call, "DeleteRange", key=b"%d" % number)
+                )
+        assert [each.exception() for each in calls] == [None] * 100
+        assert state_of(etcd) == state_of(own)

@@ -259,3 +259,15 @@ def test_unapplied_alarm_is_disputed_if_auth_is_enabled(tmp_path):
         miniet.Server(etcd.data_dir, convert_etcd_data=True).start()
     with miniet.Server(etcd.data_dir, convert_etcd_data=True, emulate="3.4") as server:
         assert server.dump() == {}
+
+
+def test_conversion_does_not_apply_a_delete_that_was_denied_before_an_alarm(tmp_path):
+    with RealEtcd(tmp_path / "data") as etcd:
+        enable_auth(etcd.endpoint)
+        with client_of(etcd.endpoint, "root") as client:
+            client.call("Put", key=b"a")
+            with ApiClient(etcd.endpoint) as anonymous:
+                assert anonymous.refusal("DeleteRange", key=b"a")
+            client.call("Alarm", action="ACTIVATE", memberID=1, alarm="NOSPACE")
+    with miniet.Server(etcd.data_dir, convert_etcd_data=True, emulate="3.4") as server:
+        assert server.dump() == {"a": ""}

@@ -262,6 +262,16 @@ def test_alarms_change_the_checks_of_an_entry_as_in_the_followed_release(
     assert outcome(*DENIED["switch authentication off"]) == of_role
 
 
+def test_permissions_are_checked_again_once_one_of_two_alarms_is_disarmed(
+    rig: EngineRig,
+) -> None:
+    rig.engine.follow(release_of("3.5.33"))
+    for step in "+NOSPACE1", "+CORRUPT1", "-CORRUPT1":
+        alarm = rpc_pb2.AlarmRequest(**alarm_histories.alarm_fields(step))
+        rig.propose(RequestKind.ALARM, alarm)
+    assert isinstance(as_user(rig, "ann", *DENIED["delete"]), PermissionDeniedError)
+
+
 def test_releases_that_differ_during_alarms_have_different_rules() -> None:
     old, new = release_of("3.5.35"), release_of("3.5.36")
     assert old.apply_rules != new.apply_rules

@@ -201,7 +201,7 @@ MUTATIONS = (
     _apply(
         name="engine/checks-during-alarm",
         breaks="a member denies a delete that etcd 3.4 applies during an alarm",
-        old="release.authorizes_during_alarms or not self.alarms.is_any_up",
+        old="release.authorizes_during_alarms or not self.alarms.is_newly_raised",
         new="release.authorizes_during_alarms or self.alarms is not None",
         tests=("tests/unit/engine/test_authorization.py",),
     ),
