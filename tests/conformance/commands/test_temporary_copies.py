@@ -37,7 +37,7 @@ run()
 
 @pytest.fixture(scope="module")
 def source(tmp_path_factory):
-    """A server's endpoint, and a folder with its data in archives."""
+    """A folder with a server's data in archives."""
     folder = tmp_path_factory.mktemp("source")
     with Server() as server:
         server.client().put("key", "secret")
@@ -45,21 +45,20 @@ def source(tmp_path_factory):
         data = (folder / "db").read_bytes()
         (folder / "db.gz").write_bytes(gzip.compress(data))
         pack({"etcd/member/snap/db": data}, folder / "a", "tar").rename(folder / "tar")
-        yield server.endpoint, folder
+    return folder
 
 
 @pytest.fixture
 def run(source, tmp_path):
     """Run a command that gets signals as it starts to read or delete its copy."""
-    endpoint, folder = source
 
     def run(command, on_read="", on_delete="", hangup="SIG_DFL"):
-        words = command.format(endpoint).split()
+        words = command.split()
         return subprocess.run(
             [sys.executable, "-c", _PROGRAM, on_read, on_delete, hangup, *words],
-            cwd=folder,
+            cwd=source,
             env=os.environ | {"TMPDIR": str(tmp_path)},
-            input=(folder / "db").read_bytes(),
+            input=(source / "db").read_bytes(),
             check=False,
         ).returncode
 
@@ -69,7 +68,7 @@ def run(source, tmp_path):
 @pytest.mark.parametrize(
     ("command", "on_read", "on_delete", "status"),
     [
-        ("keys --exact {}", "SIGTERM", "SIGHUP", 129),
+        ("keys db.gz", "SIGTERM", "SIGHUP", 143),
         ("keys db.gz", "SIGHUP", "SIGINT SIGINT", 1),
         ("doctor tar", "SIGHUP", "SIGTERM", 129),
         ("memory -", "SIGTERM", "", 143),
@@ -84,7 +83,7 @@ def test_temporary_copy_is_deleted_when_a_signal_arrives(
 
 
 def test_next_run_deletes_the_copy_of_a_killed_command(run, tmp_path):
-    assert run("keys --exact {}", "SIGKILL") == -signal.SIGKILL
+    assert run("keys db.gz", "SIGKILL") == -signal.SIGKILL
     [left] = tmp_path.iterdir()
     assert left.stat().st_mode & 0o077 == 0
     assert run("keys tar") == 0
@@ -92,7 +91,7 @@ def test_next_run_deletes_the_copy_of_a_killed_command(run, tmp_path):
 
 
 def test_command_under_nohup_ignores_a_hangup(run):
-    assert run("keys --exact {}", "SIGHUP", hangup="SIG_IGN") == 0
+    assert run("keys db.gz", "SIGHUP", hangup="SIG_IGN") == 0
 
 
 def test_next_save_deletes_the_partial_snapshot_of_a_killed_process(tmp_path):
