@@ -8,7 +8,7 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from types import SimpleNamespace
 from urllib.request import ProxyHandler, build_opener
@@ -556,6 +556,25 @@ def expire_only_on_the_first_etcd(etcd, leases):
             second_of(etcd).keep_alive(lease)
 
 
+@contextmanager
+def renewed_on_the_second_etcd(etcd, leases):
+    """Keep the leases alive during a block, however long a reading takes."""
+
+    def renew():
+        with suppress(ClientError):  # the comparison has stopped the second etcd
+            while not is_over.wait(0.1):
+                for lease in leases:
+                    second.keep_alive(lease)
+
+    second, is_over = second_of(etcd), threading.Event()
+    with ThreadPoolExecutor(1) as thread:
+        thread.submit(renew)
+        try:
+            yield
+        finally:
+            is_over.set()
+
+
 def test_leases_that_expire_sooner_on_the_first_etcd_explain_only_their_own_entries():
     def experiment(etcd):
         leases = [etcd.lease(2) for _ in range(30)]
@@ -565,9 +584,10 @@ def test_leases_that_expire_sooner_on_the_first_etcd_explain_only_their_own_entr
         with EtcdClient(etcd.endpoint.address) as reader:
             reader.txn(TxnRequest(success=[{"request_range": {"key": b"key"}}]))
         assert etcd.revision() > second_of(etcd).revision()
-        yield
-        write_with_another_client(etcd)
-        yield
+        with renewed_on_the_second_etcd(etcd, leases):
+            yield
+            write_with_another_client(etcd)
+            yield
 
     own, other = (stage.etcd for stage in on_etcd(experiment).stages)
     assert own.heap_bytes is not None
