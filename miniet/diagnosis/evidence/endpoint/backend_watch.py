@@ -105,7 +105,7 @@ class BackendWatch:
         )
 
     def aftermath(self) -> str:
-        """Return what a cancelled snapshot has changed; empty if nothing is known."""
+        """Describe the backend's growth and any new NOSPACE alarm; may be empty."""
         time.sleep(3 * BATCH_S)  # pages become free two commits after the snapshot ends
         try:
             now = self._client.status()
