@@ -228,7 +228,7 @@ class Pair:
                 for at in range(first, now + 2)
             ),
             *(reading("HashKV", revision=at) for at in hashed),
-            *map(reading, ("HashKV", "LeaseLeases", "Status", "Alarm")),
+            *map(reading, ("HashKV", "LeaseLeases", "Status")),
             *(
                 reading("LeaseTimeToLive", ID=lease_id, keys=True)
                 for lease_id in (*LEASES, CHOSEN_LEASE)
@@ -237,6 +237,9 @@ class Pair:
         self.counts.readings += len(commands)
         for start in range(0, len(commands), _READINGS_AT_ONCE):
             self._call_at_once(commands[start : start + _READINGS_AT_ONCE])
+        # Listing alarms adds a raft entry. Beside Status, that entry could hide one
+        # that only the other server has.
+        self._read("Alarm")
 
     def compare_kept(self) -> None:
         """Compare what snapshots of the two hold, record by record.
