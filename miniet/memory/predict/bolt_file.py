@@ -19,6 +19,10 @@ they are, because bbolt splits it at five."""
 REUSED_SHARE = 0.6
 """The share of a freed leaf that is reused, fitted to measurements. It is below 1
 because a leaf needs adjacent pages."""
+GROWTH_MARGIN = 0.25
+"""The share by which a real file may grow more than the simulated one. Which freed
+leaves are adjacent depends on when bbolt commits. With values of 512 KiB, the largest
+excess was 14% (etcd 3.6, 57 runs, with up to 50 ms added to each sync)."""
 TOUCHED_SHARE = 1.3
 """Bytes that become resident per byte read, fitted to measurements. Linux maps whole
 runs of cached pages, not only the page that was read."""
@@ -37,6 +41,7 @@ class BoltFile:
         self._remembers_length = release.remembers_file_length
         self._known_length = self.length
         self._opened = self._opened_max = self._free = self._leaf_max = 0.0
+        self._grown = 0.0  # bytes that commits have added to this file
         self._leaf: deque[float] = deque(maxlen=LEAF_VALUES)
 
     @property
@@ -47,7 +52,8 @@ class BoltFile:
     @property
     def resident_range(self) -> tuple[int, int]:
         """The lower and upper bounds of `resident`, which depends on commit timing."""
-        most = max(self.size + 2 * min(self._leaf_max, self.size), self._opened_max)
+        margin = max(2 * min(self._leaf_max, self.size), GROWTH_MARGIN * self._grown)
+        most = max(self.size + margin, self._opened_max)
         least = min(self._opened, self.size - self._free)
         return round(least), round(most + fitted.FAULT_BYTES)
 
@@ -59,6 +65,7 @@ class BoltFile:
         written = self.leaf + sum(values)
         reused = min(self._free, written)
         self.size += written - reused
+        self._grown += written - reused
         self._free += REUSED_SHARE * self.leaf - reused
         if written > reused and self.size > self._known_length:
             self.length = self._known_length = self.size + self._step
@@ -90,7 +97,7 @@ class BoltFile:
         else:  # the leader's file also has a stale copy of the last leaf
             self._free = self.leaf
             self.size = self.length = size + self.leaf
-        self._opened = 0
+        self._opened = self._grown = 0
         self.open()
 
     def open(self) -> None:

@@ -147,6 +147,16 @@ def test_upper_bound_of_resident_pages_assumes_that_any_commit_may_grow_the_file
     assert file.resident_range[1] < 4 * MIB
 
 
+def test_upper_bound_of_resident_pages_allows_for_leaves_that_are_not_reused():
+    """On a slow disk, these 32 MiB of values added 45 MiB to etcd 3.6's file."""
+    file = BoltFile(release_of("3.6"))
+    for _ in range(8):
+        file.commit([512 * KIB] * 8)
+    assert 45 * MIB < file.resident_range[1] < 50 * MIB
+    file.replace(32 * MIB, is_defragmented=False)  # this file's size is known
+    assert file.resident_range[1] < 37 * MIB
+
+
 @pytest.mark.parametrize("seed", range(10))
 def test_simulated_sizes_are_never_negative_and_total_allocation_never_falls(seed):
     random, simulation = Random(seed), loaded(0)
