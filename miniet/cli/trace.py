@@ -101,9 +101,10 @@ def command(html_path: Path | None, flags: Sequence[str], program: list[str]) ->
         config = _config(flags, has_program=bool(program))
         _check_before_run(config, program, html_path)
         urls = config.listen_client_urls
+        own_urls = urls + config.listen_metrics_urls
         with (
             exit_on_signals(),
-            reserving_default_port(urls) if program else nullcontext(),
+            reserving_default_port(own_urls) if program else nullcontext(),
             isolated(config, _report, has_program=bool(program)) as config,
             Server(
                 config=config, listen_client_urls=",".join(urls), process=True

@@ -14,15 +14,15 @@ _CONNECT_S_MAX = 1.0
 
 
 @contextmanager
-def reserving_default_port(client_urls: Iterable[str]) -> Iterator[None]:
+def reserving_default_port(own_urls: Iterable[str]) -> Iterator[None]:
     """Keep other servers off the default port's loopback addresses during a block.
 
     Args:
-        client_urls: the traced server's URLs; their addresses are left free for it.
+        own_urls: the traced server's URLs; their addresses are left free for it.
     Raises:
         StartError: another program has the port.
     """
-    own = _own_hosts(client_urls)
+    own = _own_hosts(own_urls)
     with ExitStack() as reserved:
         for host, family in _LOOPBACK.items():
             try:
@@ -59,10 +59,10 @@ def _reserve(held: socket.socket, host: str) -> None:
     held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, False)
 
 
-def _own_hosts(client_urls: Iterable[str]) -> set[str]:
+def _own_hosts(own_urls: Iterable[str]) -> set[str]:
     """Return the IP addresses on which these URLs use the default port."""
     hosts: set[str] = set()
-    for url in map(urlsplit, client_urls):
+    for url in map(urlsplit, own_urls):
         if url.scheme in ("http", "https") and url.port == DEFAULT_PORT:
             with suppress(OSError):  # the server reports a name that does not resolve
                 found = socket.getaddrinfo(

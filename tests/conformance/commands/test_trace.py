@@ -183,6 +183,14 @@ def test_no_server_can_take_the_default_port_while_the_command_runs():
             process.communicate()
 
 
+def test_traced_server_can_serve_its_metrics_on_the_default_port():
+    with reserve_port(0) as held:
+        port = held.getsockname()[1]
+        flag = f"--listen-metrics-urls=http://127.0.0.1:{port}"
+        done = trace(flag, "--", "true", default_port=port)
+    assert done.returncode == 0, done.stderr
+
+
 def test_command_does_not_run_if_another_server_has_the_port_on_ipv6():
     try:
         taken = socket.create_server(("::1", 0), family=socket.AF_INET6)
