@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from miniet.embedded.cluster.ports import free_ports
+from miniet.embedded.setup.stored_data import has_etcd_database
 from miniet.server.errors import ConfigError, StartError
 from miniet.server.settings.keywords import as_flags
 
@@ -53,6 +54,12 @@ def read_addresses(
                 f"not of {size}; change the size or the directory"
             )
         return found
+    if has_etcd_database(directory):
+        raise StartError(
+            f"{directory} is the data directory of one etcd, but a cluster keeps one "
+            "for each member; nothing was changed. Choose another directory, or read "
+            "this one with `miniet inspect`"
+        )
     return wanted or _free_addresses(size)
 
 

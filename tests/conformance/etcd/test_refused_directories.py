@@ -227,6 +227,21 @@ def test_cluster_converts_etcd_data_only_on_request(stored):
         assert cluster.dump() == {"k": "v"}
 
 
+@pytest.mark.parametrize("options", [{}, {"convert_etcd_data": True}])
+def test_cluster_is_not_created_inside_the_directory_of_an_etcd(etcd, options):
+    before = fingerprint(etcd.data_dir)
+    assert_cluster_refused(etcd.data_dir, "data directory of one etcd", **options)
+    assert fingerprint(etcd.data_dir) == before
+
+
+def test_saved_cluster_opens_beside_the_files_of_an_etcd(etcd, tmp_path):
+    with miniet.Cluster(1, tmp_path / "both") as cluster:
+        cluster.load({"own": "v"})
+    (etcd.data_dir / "member").rename(tmp_path / "both/member")
+    with miniet.Cluster(1, tmp_path / "both") as cluster:
+        assert cluster.dump() == {"own": "v"}
+
+
 def test_cluster_converts_no_member_unless_all_can_be_converted(stored):
     shutil.rmtree(stored / "infra2/member/wal")
     assert_cluster_refused(stored, "infra2/member/wal", convert_etcd_data=True)
