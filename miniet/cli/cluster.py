@@ -56,8 +56,9 @@ def command(
 ) -> None:
     """Run a local cluster, and report elections, crashes and replication lag.
 
-    Other flags, such as `--snapshot-count=100`, are passed to every member. Client
-    ports follow etcd's Procfile: infra1 on 2379, infra2 on 22379, infra3 on 32379.
+    Other flags, such as `--snapshot-count=100` or `--convert-etcd-data`, are passed to
+    every member. Client ports follow etcd's Procfile: infra1 on 2379, infra2 on 22379,
+    infra3 on 32379.
 
     While it runs, type `stop infra1`, `start infra1`, `kill infra1`, `pause infra1` or
     `resume infra1`. Ctrl-C stops all members.

@@ -7,7 +7,13 @@ import click
 from miniet.client import ClientError
 from miniet.common.terminal import escape
 
-_NEEDS_USER = ("etcdserver: permission denied", "etcdserver: user name is empty")
+_NEEDS_USER = (
+    "etcdserver: permission denied",
+    "etcdserver: user name is empty",
+    # As etcd 3.4 refuses a snapshot.
+    "auth: permission denied",
+    "auth: user name is empty",
+)
 
 
 def give_up(error: Exception) -> NoReturn:

@@ -207,9 +207,12 @@ def test_user_without_the_root_role_gets_the_live_keys_of_a_small_store(kind):
     with _reader_login(300, 10, kind) as login:
         answer = _keys(*login)
         exact = CliRunner().invoke(main, ["keys", *login, "--exact"])
+        anonymous = CliRunner().invoke(main, ["keys", login[0]])
     assert answer["total"]["value_bytes"] == 3000
     assert "old_revision_bytes" in answer["unseen"]
     assert (exact.exit_code, "permission denied" in exact.stderr) == (2, True)
+    for refused in (exact, anonymous):
+        assert "pass --user with a user that has the root role" in refused.stderr
 
 
 def _headline(*words):

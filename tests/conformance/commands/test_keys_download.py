@@ -296,6 +296,8 @@ def test_missing_temporary_directory_is_not_replaced_by_another(etcd, tmp_path):
     result = keys(etcd.endpoint, TMPDIR=str(tmp_path / "typo"))
     assert result.exit_code == 2
     assert "typo: No such file or directory; nothing was changed" in result.stderr
+    assert "set TMPDIR to a writable directory" in result.stderr
+    assert "an existing backup" in result.stderr
 
 
 def test_download_stops_and_frees_the_disk_if_the_reserve_shrinks(

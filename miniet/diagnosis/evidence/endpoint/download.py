@@ -35,8 +35,9 @@ _BUFFER_BYTES = 16 * MIB
 _CONNECTIONS_MAX = 20
 _LARGE_FILES = "/var/tmp"
 _REFUSED, _CANCELLED = "did not download a snapshot", "cancelled the download"
-_USE_FILES = "pass the member's data directory or a backup file"
-_USE_ANOTHER_DISK = f"set TMPDIR to a disk with more room, or {_USE_FILES}"
+_USE_FILES = "pass the member's data directory or an existing backup"
+"""Not a new backup: `etcdctl snapshot save` costs the same, and never cancels."""
+_USE_ANOTHER_DISK = f"set TMPDIR to a writable directory with room, or {_USE_FILES}"
 
 
 class DownloadError(MinietError):
