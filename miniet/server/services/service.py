@@ -79,12 +79,10 @@ class Service:
             the identity for the entry, which must be proposed without another await.
         """
         engine = self._engine
-        if not (self._auth.is_enabled or engine.has_peers):
+        if not self._auth.is_enabled:
             return self._callers.identity(call)
-        # If checks may be skipped, catch up even without authentication: the peers may
-        # have enabled it.
         if not engine.may_skip_checks(request):
-            if not (self._auth.is_enabled and engine.has_peers):
+            if not engine.has_peers:
                 return self._callers.identity(call)
             # A rejection may be due to stale state, so check again below, after
             # catching up.

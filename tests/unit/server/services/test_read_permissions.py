@@ -29,8 +29,7 @@ DELAYED = RESTARTED | {
 async def call(server, path, request, token=""):
     """Run a handler up to its first response."""
     method = server._calls[f"/etcdserverpb.{path}"].method
-    metadata = {"token": token} if token else {}
-    caller = SimpleNamespace(metadata=metadata, certificate_name="")
+    caller = SimpleNamespace(metadata={"token": token}, certificate_name="")
     if method.kind is Kind.UNARY:
         return await method.handler(caller, request)
 

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from miniet import AsyncServer, Server
-from miniet.auth.errors import NoUserError, PermissionDeniedError
+from miniet.auth.errors import PermissionDeniedError
 from miniet.engine.errors import LeaderChangedError
 from miniet.pb import rpc_pb2
 from tests.support import alarm_histories
@@ -93,25 +93,5 @@ def test_delete_is_checked_after_catching_up_across_an_election(monkeypatch):
             monkeypatch.setattr(server._driver, "read_point", read_point)
             with pytest.raises(PermissionDeniedError):
                 await call(server, "KV/DeleteRange", DELETE, token)
-
-    asyncio.run(main())
-
-
-@pytest.mark.patching
-def test_delete_is_checked_on_a_member_that_has_missed_auth_enable(monkeypatch):
-    async def main():
-        async with AsyncServer(emulate="3.4") as server:
-            engine, token = server._driver.engine, await prepare(server)
-            alarm = rpc_pb2.AlarmRequest(**alarm_fields("+NOSPACE1"))
-            await call(server, "Maintenance/Alarm", alarm, token)
-            engine.auth.disable()
-
-            async def read_point():
-                engine.auth.enable()
-
-            monkeypatch.setattr(type(engine), "has_peers", True)
-            monkeypatch.setattr(server._driver, "read_point", read_point)
-            with pytest.raises(NoUserError):
-                await call(server, "KV/DeleteRange", DELETE)
 
     asyncio.run(main())
