@@ -1,5 +1,6 @@
 """`Alarms`: the active alarms as a set of (member, kind), stored in the backend."""
 
+from collections.abc import Iterable
 from typing import Final
 
 from miniet.common.protowire import fields, signed64, varint
@@ -36,13 +37,8 @@ class Alarms:
         Raises:
             DataError: a key in the bucket is not an alarm.
         """
-        try:
-            self._active = {
-                decode_alarm(key): None
-                for key, _ in self._backend.batch_tx.range(ALARM_BUCKET, b"")
-            }
-        except ValueError as error:
-            raise DataError(f"cannot read the stored alarms: {error}") from error
+        pairs = self._backend.batch_tx.range(ALARM_BUCKET, b"")
+        self._active = dict.fromkeys(stored_alarms(key for key, _ in pairs))
         self._kinds = frozenset(kind for _, kind in self._active)
         self.is_newly_raised = False
 
@@ -102,6 +98,14 @@ def _encode(alarm: tuple[int, int]) -> bytes:
     member_id, kind = alarm
     head = b"\x08" + varint(member_id) if member_id else b""
     return head + (b"\x10" + varint(kind) if kind else b"")
+
+
+def stored_alarms(keys: Iterable[bytes | memoryview]) -> list[tuple[int, int]]:
+    """Decode the keys of the alarm bucket, or raise `DataError`."""
+    try:
+        return [decode_alarm(key) for key in keys]
+    except ValueError as error:
+        raise DataError(f"cannot read the stored alarms: {error}") from error
 
 
 def decode_alarm(key: bytes | memoryview) -> tuple[int, int]:

@@ -23,6 +23,7 @@ from miniet.common.schema import (
 )
 from miniet.common.system import is_wal_locked
 from miniet.common.terminal import get_logger
+from miniet.engine.alarms import stored_alarms
 from miniet.engine.apply import depends_on_release
 from miniet.engine.auth_calls import AuthKind, AuthRequest
 from miniet.engine.request_codec import decode
@@ -212,7 +213,9 @@ def _check_replay(database: Path, wal: Path, log: MemoryStorage) -> None:
     # Releases disagree only about authentication, and about what alarms reject.
     with closing(open_tree_file(database)) as file:
         has_auth = dict(file.pairs(AUTH_BUCKET)).get(AUTH_ENABLED_KEY) == b"\x01"
-        has_alarm = had_alarm = any(file.pairs(ALARM_BUCKET))
+        stored = {kind for _, kind in stored_alarms(dict(file.pairs(ALARM_BUCKET)))}
+    # An old release stops checking permissions when it raises an alarm of a new type.
+    has_alarm, has_new_alarm = bool(stored), False
     first, end = max(applied_index + 1, log.first_index()), log.last_index() + 1
     for entry in log.entries(first, end, NO_LIMIT) if first < end else ():
         if entry.type != EntryType.NORMAL or not entry.data:
@@ -220,15 +223,15 @@ def _check_replay(database: Path, wal: Path, log: MemoryStorage) -> None:
         with suppress(ValueError):  # the replay reports an unreadable entry
             _, request, identity = decode(entry.data)
             has_auth |= isinstance(request, AuthRequest)
-            has_alarm |= (
-                isinstance(request, AlarmRequest)
-                and request.action == AlarmAction.ACTIVATE
-            )
-            # An alarm that is raised during the replay may turn off the permissions.
-            is_unchecked = has_auth and has_alarm and not had_alarm
+            if isinstance(request, AlarmRequest):
+                if request.action == AlarmAction.DEACTIVATE:
+                    stored.discard(request.alarm)
+                elif request.action == AlarmAction.ACTIVATE:
+                    has_alarm = True
+                    has_new_alarm |= request.alarm not in stored
             if (has_auth or has_alarm) and (
                 depends_on_release(request, identity)
-                or (is_unchecked and _may_be_unchecked(version, request))
+                or (has_auth and has_new_alarm and _may_be_unchecked(version, request))
             ):
                 raise DataError(
                     f"the outcome of entry {entry.index} depends on etcd's release",

@@ -261,6 +261,29 @@ def test_unapplied_alarm_is_disputed_if_auth_is_enabled(tmp_path):
         assert server.dump() == {}
 
 
+@pytest.mark.parametrize("is_disarmed", [True, False])
+def test_stored_alarm_is_disputed_only_if_it_is_raised_anew(tmp_path, is_disarmed):
+    alarm = {"memberID": 1, "alarm": "NOSPACE"}
+    with RealEtcd(tmp_path / "data", *SOON, *LATE) as etcd:
+        enable_auth(etcd.endpoint)
+        with client_of(etcd.endpoint, "root") as client:
+            client.call("Put", key=b"a")
+            client.call("Alarm", action="ACTIVATE", **alarm)
+            client.call("Hash")  # commits the backend
+            if is_disarmed:
+                client.call("Alarm", action="DEACTIVATE", **alarm)
+            client.call("Alarm", action="ACTIVATE", **alarm)
+            client.call("DeleteRange", key=b"a")
+        etcd.kill()
+    server = miniet.Server(etcd.data_dir, convert_etcd_data=True)
+    if is_disarmed:
+        with pytest.raises(DataError, match="depends on etcd's release"), server:
+            pass
+    else:
+        with server:
+            assert server.dump() == {}
+
+
 def test_conversion_does_not_apply_a_delete_that_was_denied_before_an_alarm(tmp_path):
     with RealEtcd(tmp_path / "data") as etcd:
         enable_auth(etcd.endpoint)
