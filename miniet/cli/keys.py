@@ -100,9 +100,9 @@ def command(
     miniet keys /var/lib/etcd      a data directory, even while it is in use
     miniet keys backup.db          a file written by etcdctl snapshot save
 
-    From a running server, this downloads a snapshot to a temporary file. It refuses
-    or cancels if the member is short of quota or disk space. Raft log usage is
-    available only from a data directory.
+    For a running server, `keys` downloads a snapshot to a temporary file. It stops with
+    an error if the download would use up the server's quota or the local disk. Raft log
+    usage is available only from a data directory.
 
     Exit status: 0 on success, 2 on error.
     """

@@ -26,7 +26,8 @@ class Alarms:
         self._backend = backend
         # Invariant: has the keys of the alarm bucket, in the order of activation.
         self._active: dict[tuple[int, int], None] = {}
-        # Invariant: the alarm types in `_active`. Cached, since each write checks them.
+        # The types of the active alarms, such as NOSPACE. Every write checks them, so
+        # they are cached, and updated whenever `_active` changes.
         self._kinds: frozenset[int] = frozenset()
         self.is_newly_raised = False
         self.nospace_total = 0  # NOSPACE alarms raised since startup

@@ -74,8 +74,10 @@ from miniet.releases import Release
 _CORRUPT: Final = AlarmType.CORRUPT
 _NOSPACE: Final = AlarmType.NOSPACE
 
-# Requests that a member with a CORRUPT alarm refuses.
+# An entry is denied if its auth revision is older than the store's. This one never is.
 _LAST_AUTH_REVISION: Final = (1 << 63) - 1
+
+# Requests that a member with a CORRUPT alarm refuses.
 _REFUSED_WHEN_CORRUPT: Final = (
     PutRequest,
     DeleteRangeRequest,
@@ -167,21 +169,20 @@ class Applier:
     def _check(self, request: Request, identity: Identity | None) -> bool:
         """Reject a request that must not run; return whether it fits the quota."""
         release = self.release
-        cost_bytes = self._check_alarms(request)
+        cost_bytes = _cost_bytes(request, release.counts_nested_puts)
+        self._check_alarms(request, cost_bytes)
         if self.auth.is_enabled and (
             release.authorizes_during_alarms or not self.alarms.is_newly_raised
         ):
             self.authorization.check(identity, request, release)
         return not cost_bytes or self.quota.allows(self.backend.size_bytes, cost_bytes)
 
-    def _check_alarms(self, request: Request) -> int:
-        """Reject a request that an alarm forbids; return the bytes that it may add."""
+    def _check_alarms(self, request: Request, cost_bytes: int) -> None:
+        """Reject writes during CORRUPT, and those that need space during NOSPACE."""
         if self.alarms.is_up(_CORRUPT) and isinstance(request, _REFUSED_WHEN_CORRUPT):
             raise CorruptError
-        cost_bytes = _cost_bytes(request, self.release.counts_nested_puts)
         if cost_bytes and self.alarms.is_up(_NOSPACE):
             raise NoSpaceError
-        return cost_bytes
 
     def check_fully(self, request: Request, identity: Identity | None) -> None:
         """Check every active alarm and every permission, whatever the release.
@@ -190,15 +191,17 @@ class Applier:
             CorruptError, NoSpaceError: an alarm rejects the request.
             RequestError: the user lacks a permission.
         """
-        self._check_alarms(request)
+        cost_bytes = _cost_bytes(request, self.release.counts_nested_puts)
+        self._check_alarms(request, cost_bytes)
         if self.auth.is_enabled:
             self.authorization.check(identity, request)
 
     def identity_to_propose(self, identity: Identity | None) -> Identity | None:
-        """Return the identity under which all members apply an authorized request.
+        """Return the user to record in the raft entry of a permitted request.
 
-        If only some members check permissions, a change of roles before the entry is
-        applied would make them disagree. Root at the last auth revision always passes.
+        This is normally the caller. During an alarm under the rules of an old release,
+        it is root, whom no member denies. Only the members that have restarted check
+        permissions then, so a change of the caller's roles could make members diverge.
         """
         is_disputed = (
             self.alarms.is_any_up and not self.release.authorizes_during_alarms

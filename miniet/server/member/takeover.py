@@ -194,7 +194,8 @@ def _check_version(config: Config, database: Path, version: str) -> None:
 def _may_be_unchecked(version: str, request: Request) -> bool:
     """Return whether a cluster of this version may apply `request` without permission.
 
-    That can happen only during an alarm, which itself rejects puts.
+    Old releases skip permission checks during an alarm. A put is not affected, because
+    the alarm rejects it for every user.
     """
     oldest = release_of(version) if can_emulate(version) else BASE_RELEASE
     if oldest.authorizes_during_alarms:

@@ -68,9 +68,9 @@ class Service:
     async def _check_write(
         self, call: Call, kind: AnyKind, body: bytes, request: Request
     ) -> Identity | None:
-        """Check permissions before proposing, so that members cannot disagree.
+        """Reject a write that the caller may not make, before it enters the raft log.
 
-        Otherwise, some members could reject the request while others apply it. Older
+        Some members could reject its entry while others apply it, and diverge. Older
         releases skip some checks when they apply an entry; see `engine.apply` and
         `engine.authorization`. Up to 3.6, an etcd member also skips the range
         operations of a txn that another member proposed.
@@ -80,7 +80,7 @@ class Service:
         """
         engine = self._engine
         if not self._auth.is_enabled:
-            return self._callers.identity(call)
+            return None
         if not engine.may_skip_checks(request):
             if not engine.has_peers:
                 return self._callers.identity(call)

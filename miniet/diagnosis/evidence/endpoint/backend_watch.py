@@ -1,6 +1,7 @@
 """`BackendWatch`: decides how long a member can afford to keep a snapshot open.
 
-The member keeps a read transaction open while it sends a snapshot. That has two costs:
+While etcd sends a snapshot, it keeps a read transaction open on its backend. This can
+harm the member in two ways:
 
 - bbolt reuses no page that the snapshot can see. So writes use up the free pages and
   then grow the backend, until the member raises NOSPACE for the whole cluster.
@@ -52,7 +53,8 @@ class BackendWatch:
         self.start = start = client.status()
         if self._is_at_risk:
             self._size_max = max(start.dbSize, (start.dbSize + quota_bytes) // 2)
-            # The size in use rises first if the file is mostly free.
+            # Writes fill the free pages before they grow the file. So also limit the
+            # size in use, which warns earlier if a file near the quota is mostly free.
             in_use = start.dbSizeInUse
             self._in_use_max = max(in_use, (in_use + quota_bytes) // 2)
         else:
@@ -61,7 +63,10 @@ class BackendWatch:
             self._in_use_max = self._size_max
 
     def refusal(self, pages: Pages) -> str:
-        """Return why a cancellation could come too late; empty if it could not."""
+        """Return the reason not to start the download, or "" if it may start.
+
+        It must not start if writes would reach the quota before it could be cancelled.
+        """
         room = max(self._quota_bytes - self.start.dbSize, 0)
         if not self._is_at_risk or room >= ROOMY_BYTES:
             return ""
