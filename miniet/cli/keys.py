@@ -101,8 +101,8 @@ def command(
     miniet keys backup.db          a file written by etcdctl snapshot save
 
     For a running server, `keys` downloads a snapshot to a temporary file. It stops with
-    an error if the download would use up the server's quota or the local disk. Raft log
-    usage is available only from a data directory.
+    an error if the server's quota or the local disk has too little room left.
+    Raft log usage is available only from a data directory.
 
     Exit status: 0 on success, 2 on error.
     """

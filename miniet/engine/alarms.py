@@ -13,33 +13,32 @@ _NAMES: Final = {int(kind): kind.name for kind in AlarmType}
 _ENFORCED: Final = frozenset((int(AlarmType.NOSPACE), int(AlarmType.CORRUPT)))
 
 
-class Alarms:
-    """The set of active alarms; only applied requests change it.
+class AlarmSet:
+    """The active alarms, as (member id, kind), and how requests change them.
 
-    is_newly_raised: whether the last change of NOSPACE or CORRUPT since `restore`
-        raised an alarm; see `Release.authorizes_during_alarms`. etcd does not store it.
+    is_newly_raised: whether the last change of NOSPACE or CORRUPT since `reset` raised
+        an alarm; see `Release.authorizes_during_alarms`. etcd does not store it.
 
     Memory: a pair of ints per alarm; there are only a few alarms.
     """
 
-    def __init__(self, backend: EngineBackend) -> None:
-        self._backend = backend
-        # Invariant: has the keys of the alarm bucket, in the order of activation.
-        self._active: dict[tuple[int, int], None] = {}
+    def __init__(self) -> None:
+        self._active: dict[tuple[int, int], None] = {}  # in the order of activation
         # The types of the active alarms, such as NOSPACE. Every write checks them, so
         # they are cached, and updated whenever `_active` changes.
         self._kinds: frozenset[int] = frozenset()
         self.is_newly_raised = False
-        self.nospace_total = 0  # NOSPACE alarms raised since startup
 
-    def restore(self) -> None:
-        """Load the alarms from the backend, at startup or after a leader's snapshot.
+    def reset(self, keys: Iterable[bytes | memoryview]) -> None:
+        """Replace the alarms with those in the keys of the alarm bucket.
 
         Raises:
-            DataError: a key in the bucket is not an alarm.
+            DataError: a key is not an alarm.
         """
-        pairs = self._backend.batch_tx.range(ALARM_BUCKET, b"")
-        self._active = dict.fromkeys(stored_alarms(key for key, _ in pairs))
+        try:
+            self._active = {decode_alarm(key): None for key in keys}
+        except ValueError as error:
+            raise DataError(f"cannot read the stored alarms: {error}") from error
         self._kinds = frozenset(kind for _, kind in self._active)
         self.is_newly_raised = False
 
@@ -63,15 +62,10 @@ class Alarms:
         self, request: AlarmRequest, alarm: tuple[int, int]
     ) -> list[tuple[int, int]]:
         if request.action == AlarmAction.ACTIVATE:
-            if alarm not in self._active:
-                self._active[alarm] = None
-                if request.alarm == AlarmType.NOSPACE:
-                    self.nospace_total += 1
-                self._backend.batch_tx.put(ALARM_BUCKET, _encode(alarm), b"")
+            self._active[alarm] = None
             return [alarm]
         if request.action == AlarmAction.DEACTIVATE and alarm in self._active:
             del self._active[alarm]
-            self._backend.batch_tx.delete(ALARM_BUCKET, _encode(alarm))
             return [alarm]
         return []
 
@@ -89,6 +83,36 @@ class Alarms:
         return kind in self._kinds
 
 
+class Alarms(AlarmSet):
+    """A member's alarms, stored in its backend; only applied requests change them."""
+
+    def __init__(self, backend: EngineBackend) -> None:
+        super().__init__()
+        self._backend = backend
+        self.nospace_total = 0  # NOSPACE alarms raised since startup
+
+    def restore(self) -> None:
+        """Load the alarms from the backend, at startup or after a leader's snapshot.
+
+        Raises:
+            DataError: a key in the bucket is not an alarm.
+        """
+        self.reset(key for key, _ in self._backend.batch_tx.range(ALARM_BUCKET, b""))
+
+    def _change(
+        self, request: AlarmRequest, alarm: tuple[int, int]
+    ) -> list[tuple[int, int]]:
+        count = len(self._active)
+        changed = super()._change(request, alarm)
+        if len(self._active) > count:
+            if request.alarm == AlarmType.NOSPACE:
+                self.nospace_total += 1
+            self._backend.batch_tx.put(ALARM_BUCKET, _encode(alarm), b"")
+        elif len(self._active) < count:
+            self._backend.batch_tx.delete(ALARM_BUCKET, _encode(alarm))
+        return changed
+
+
 def alarm_name(kind: int) -> str:
     """Return etcd's name for a kind of alarm, or its number if it has no name."""
     return _NAMES.get(kind, str(kind))
@@ -99,14 +123,6 @@ def _encode(alarm: tuple[int, int]) -> bytes:
     member_id, kind = alarm
     head = b"\x08" + varint(member_id) if member_id else b""
     return head + (b"\x10" + varint(kind) if kind else b"")
-
-
-def stored_alarms(keys: Iterable[bytes | memoryview]) -> list[tuple[int, int]]:
-    """Decode the keys of the alarm bucket, or raise `DataError`."""
-    try:
-        return [decode_alarm(key) for key in keys]
-    except ValueError as error:
-        raise DataError(f"cannot read the stored alarms: {error}") from error
 
 
 def decode_alarm(key: bytes | memoryview) -> tuple[int, int]:

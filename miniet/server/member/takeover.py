@@ -23,12 +23,11 @@ from miniet.common.schema import (
 )
 from miniet.common.system import is_wal_locked
 from miniet.common.terminal import get_logger
-from miniet.engine.alarms import stored_alarms
+from miniet.engine.alarms import AlarmSet
 from miniet.engine.apply import depends_on_release
 from miniet.engine.auth_calls import AuthKind, AuthRequest
 from miniet.engine.request_codec import decode
 from miniet.engine.requests import (
-    AlarmAction,
     AlarmRequest,
     DeleteRangeRequest,
     LeaseRevokeRequest,
@@ -211,12 +210,11 @@ def _check_replay(database: Path, wal: Path, log: MemoryStorage) -> None:
     The directory does not record that release, and the peers may be down.
     """
     version, _, applied_index = _read_cluster(database)
+    alarms = AlarmSet()
     # Releases disagree only about authentication, and about what alarms reject.
     with closing(open_tree_file(database)) as file:
         has_auth = dict(file.pairs(AUTH_BUCKET)).get(AUTH_ENABLED_KEY) == b"\x01"
-        stored = {kind for _, kind in stored_alarms(dict(file.pairs(ALARM_BUCKET)))}
-    # An old release stops checking permissions when it raises an alarm of a new type.
-    has_alarm, has_new_alarm = bool(stored), False
+        alarms.reset(key for key, _ in file.pairs(ALARM_BUCKET))
     first, end = max(applied_index + 1, log.first_index()), log.last_index() + 1
     for entry in log.entries(first, end, NO_LIMIT) if first < end else ():
         if entry.type != EntryType.NORMAL or not entry.data:
@@ -225,14 +223,11 @@ def _check_replay(database: Path, wal: Path, log: MemoryStorage) -> None:
             _, request, identity = decode(entry.data)
             has_auth |= isinstance(request, AuthRequest)
             if isinstance(request, AlarmRequest):
-                if request.action == AlarmAction.DEACTIVATE:
-                    stored.discard(request.alarm)
-                elif request.action == AlarmAction.ACTIVATE:
-                    has_alarm = True
-                    has_new_alarm |= request.alarm not in stored
-            if (has_auth or has_alarm) and (
+                alarms.apply(request)
+            skips_checks = has_auth and alarms.is_newly_raised
+            if (has_auth or alarms.is_any_up) and (
                 depends_on_release(request, identity)
-                or (has_auth and has_new_alarm and _may_be_unchecked(version, request))
+                or (skips_checks and _may_be_unchecked(version, request))
             ):
                 raise DataError(
                     f"the outcome of entry {entry.index} depends on etcd's release",

@@ -11,6 +11,7 @@ from tests.conformance.cluster.cluster import Cluster, retried
 from tests.conformance.cluster.node import ETCD, MINIET, Kind, Node
 from tests.conformance.cluster.test_older_members import has_version
 from tests.conformance.etcd.test_takeover import LATE, SOON
+from tests.support.alarm_histories import alarm_fields
 from tests.support.api_client import ApiClient, CallRefused
 from tests.support.binaries import find_binary
 from tests.support.fingerprint import fingerprint
@@ -261,22 +262,30 @@ def test_unapplied_alarm_is_disputed_if_auth_is_enabled(tmp_path):
         assert server.dump() == {}
 
 
-@pytest.mark.parametrize("is_disarmed", [True, False])
-def test_stored_alarm_is_disputed_only_if_it_is_raised_anew(tmp_path, is_disarmed):
-    alarm = {"memberID": 1, "alarm": "NOSPACE"}
+@pytest.mark.parametrize(
+    ("history", "is_disputed"),
+    [
+        ("-NOSPACE1 +NOSPACE1", True),
+        ("+NOSPACE1", False),
+        ("-NOSPACE2 +NOSPACE1", False),
+        ("-NOSPACE1 +NOSPACE1 -NOSPACE1", False),
+    ],
+)
+def test_stored_alarm_is_disputed_only_if_it_is_raised_anew(
+    tmp_path, history, is_disputed
+):
     with RealEtcd(tmp_path / "data", *SOON, *LATE) as etcd:
         enable_auth(etcd.endpoint)
         with client_of(etcd.endpoint, "root") as client:
             client.call("Put", key=b"a")
-            client.call("Alarm", action="ACTIVATE", **alarm)
+            client.call("Alarm", **alarm_fields("+NOSPACE1"))
             client.call("Hash")  # commits the backend
-            if is_disarmed:
-                client.call("Alarm", action="DEACTIVATE", **alarm)
-            client.call("Alarm", action="ACTIVATE", **alarm)
+            for step in history.split():
+                client.call("Alarm", **alarm_fields(step))
             client.call("DeleteRange", key=b"a")
         etcd.kill()
     server = miniet.Server(etcd.data_dir, convert_etcd_data=True)
-    if is_disarmed:
+    if is_disputed:
         with pytest.raises(DataError, match="depends on etcd's release"), server:
             pass
     else:

@@ -220,8 +220,8 @@ MUTATIONS = (
     _alarms(
         name="engine/alarm-forgotten",
         breaks="an alarm is gone after a start",
-        old="                self._backend.batch_tx.put(ALARM_BUCKET, _encode(alarm), "
-        'b"")\n',
+        old='            self._backend.batch_tx.put(ALARM_BUCKET, _encode(alarm), b"")'
+        "\n",
         new="",
     ),
     _reads(
