@@ -72,6 +72,9 @@ def test_documented_etcdctl_experiment_leaves_the_values_in_the_raft_log(
         assert node.row(entries=62)["file"] >= 60 * MIB
         etcdctl("defrag --cluster")
         row = node.row_where(lambda row: row["file"] < 60 * MIB)
+        if row["mapped"] < row["file"]:  # the kernel may unmap pages at any time
+            etcdctl("defrag --cluster")
+            row = node.row()
         etcdctl("endpoint health")
         assert etcdctl("alarm list") == ""
     assert row["RSS"] > row["raft log"] == pytest.approx(60 * MIB, rel=0.001)
