@@ -102,7 +102,7 @@ def command(
 
     For a running server, `keys` downloads a snapshot to a temporary file. It stops with
     an error if the server's quota or the local disk has too little room left.
-    Raft log usage is available only from a data directory.
+    To see which keys fill the raft log, pass the data directory instead.
 
     Exit status: 0 on success, 2 on error.
     """

@@ -14,7 +14,7 @@ _ENFORCED: Final = frozenset((int(AlarmType.NOSPACE), int(AlarmType.CORRUPT)))
 
 
 class AlarmSet:
-    """The active alarms, as (member id, kind), and how requests change them.
+    """Tracks which alarms are raised; each is a member ID and a type such as NOSPACE.
 
     is_newly_raised: whether the last change of NOSPACE or CORRUPT since `reset` raised
         an alarm; see `Release.authorizes_during_alarms`. etcd does not store it.
@@ -84,7 +84,7 @@ class AlarmSet:
 
 
 class Alarms(AlarmSet):
-    """A member's alarms, stored in its backend; only applied requests change them."""
+    """An `AlarmSet` that saves each change in the backend, so it survives a restart."""
 
     def __init__(self, backend: EngineBackend) -> None:
         super().__init__()

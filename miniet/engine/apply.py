@@ -199,9 +199,10 @@ class Applier:
     def identity_to_propose(self, identity: Identity | None) -> Identity | None:
         """Return the user to record in the raft entry of a permitted request.
 
-        This is normally the caller. During an alarm under the rules of an old release,
-        it is root, whom no member denies. Only the members that have restarted check
-        permissions then, so a change of the caller's roles could make members diverge.
+        An entry normally names the user who sent the request. But during an alarm, etcd
+        up to 3.5.35 checks permissions only on members that have restarted, so a change
+        of that user's roles could make members diverge. The entry then names root,
+        whom no member denies.
         """
         is_disputed = (
             self.alarms.is_any_up and not self.release.authorizes_during_alarms

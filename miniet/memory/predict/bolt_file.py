@@ -20,9 +20,9 @@ REUSED_SHARE = 0.6
 """The share of a freed leaf that is reused, fitted to measurements. It is below 1
 because a leaf needs adjacent pages."""
 GROWTH_MARGIN = 0.25
-"""The share by which a real file may grow more than the simulated one. Which freed
-leaves are adjacent depends on when bbolt commits. With values of 512 KiB, the largest
-excess was 14% (etcd 3.6, 57 runs, with up to 50 ms added to each sync)."""
+"""etcd's backend file may grow by this fraction more than the simulation predicts,
+because the timing of commits decides which free pages bbolt can reuse. With values of
+512 KiB, it grew at most 14% more (etcd 3.6, 57 runs, up to 50 ms added per sync)."""
 TOUCHED_SHARE = 1.3
 """Bytes that become resident per byte read, fitted to measurements. Linux maps whole
 runs of cached pages, not only the page that was read."""

@@ -14,8 +14,8 @@ MEASURED = ("3.4.23", "3.5.1", "3.5.33", "3.6.14", "3.7.1")
 """Releases whose memory was measured (`calibration.py`)."""
 
 _NOT_MEMORY = ("patch", "go", "catch_up_flag", "authorizes_during_alarms")
-"""Fields of `Release` that are ignored when a release is compared with the measured
-ones. If all its other fields match one of them, it counts as measured."""
+"""An etcd release counts as measured if it differs from one in `MEASURED` only in
+these fields of `Release`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

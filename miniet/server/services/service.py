@@ -68,9 +68,9 @@ class Service:
     async def _check_write(
         self, call: Call, kind: AnyKind, body: bytes, request: Request
     ) -> Identity | None:
-        """Reject a write that the caller may not make, before it enters the raft log.
+        """Check the caller's permissions for a write, before it enters the raft log.
 
-        Some members could reject its entry while others apply it, and diverge. Older
+        A forbidden write in the log can make members diverge, because older etcd
         releases skip some checks when they apply an entry; see `engine.apply` and
         `engine.authorization`. Up to 3.6, an etcd member also skips the range
         operations of a txn that another member proposed.

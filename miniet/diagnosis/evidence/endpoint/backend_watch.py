@@ -65,7 +65,8 @@ class BackendWatch:
     def refusal(self, pages: Pages) -> str:
         """Return the reason not to start the download, or "" if it may start.
 
-        It must not start if writes would reach the quota before it could be cancelled.
+        Cancelling a download takes time. So refuse if the member's writes could use up
+        its remaining quota in that time.
         """
         room = max(self._quota_bytes - self.start.dbSize, 0)
         if not self._is_at_risk or room >= ROOMY_BYTES:
