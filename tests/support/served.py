@@ -198,8 +198,17 @@ class Served:
         return self.wait_end()
 
     def signal(self, number: int) -> None:
-        """Send the process a signal."""
+        """Send the process a signal; after SIGSTOP, wait until it cannot respond."""
         os.kill(self.pid, number)
+        if number == signal.SIGSTOP:
+            wait_until(self._is_frozen, "all threads have stopped")
+
+    def _is_frozen(self) -> bool:
+        threads = Path(f"/proc/{self.pid}/task").glob("*/status")
+        try:
+            return all("State:\tT" in each.read_text() for each in threads)
+        except FileNotFoundError, ProcessLookupError:  # a thread has just exited
+            return False
 
     def kill(self) -> None:
         """Kill the process with SIGKILL. Do nothing if it has already exited."""

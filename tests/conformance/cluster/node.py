@@ -130,7 +130,7 @@ class Node:
 
     def pause(self) -> None:
         """Let the process do nothing until `resume`."""
-        os.kill(self.server.pid, signal.SIGSTOP)
+        self.server.signal(signal.SIGSTOP)
 
     def resume(self) -> None:
         """Let the process go on."""

@@ -101,7 +101,7 @@ class Members:
         member.kill()
 
     def freeze(self, member):
-        os.kill(member.pid, signal.SIGSTOP)
+        member.signal(signal.SIGSTOP)
         self.frozen.append(member)
 
     def freeze_the_others(self, member):

@@ -114,7 +114,7 @@ def test_connection_stays_open_when_many_calls_time_out_on_a_frozen_server(
     next(watch)
     put = calls.channel.unary_unary("/etcdserverpb.KV/Put")
     body = rpc_pb2.PutRequest(key=b"a").SerializeToString()
-    os.kill(server.pid, signal.SIGSTOP)
+    server.signal(signal.SIGSTOP)
     try:
         for future in [put.future(body, timeout=3) for _ in range(20_000)]:
             assert future.code().name == "DEADLINE_EXCEEDED"
